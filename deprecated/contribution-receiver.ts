@@ -1,6 +1,7 @@
+import { maxUpdateNorm } from '../src/coordinator/core/faults/index.ts';
 import type { Event } from '../src/coordinator/core/events.ts';
 import { islandOf } from '../src/coordinator/core/membership/roster.ts';
-import { isConsistent, maxUpdateNorm } from '../src/coordinator/core/merge/claims.ts';
+import { isConsistent } from '../src/coordinator/core/merge/claims.ts';
 import { lateOf } from '../src/coordinator/core/merge/late-updates.ts';
 import { has } from '../src/coordinator/core/persistent-map.ts';
 import { acceptsUpload, isAwaited } from '../src/coordinator/core/schedule/schedule.ts';

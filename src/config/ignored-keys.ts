@@ -6,7 +6,7 @@
 import { targetUpdates } from '../outer/sampling.ts';
 import { maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { hasValidationData, unitOf, validationSources } from '../protocol/run-file/job.ts';
+import { hasValidationData, holdsOutOwn, unitOf, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { count, integer } from '../util/format.ts';
@@ -90,7 +90,7 @@ const BY_KIND: Rules = [
   },
   {
     names: ['data.heldOut'],
-    when: (run) => validationSources(run).length > 0,
+    when: (run) => validationSources(run).length > 0 && !holdsOutOwn(run),
     why: 'because data.validation is set',
   },
   { names: ['evaluation'], when: (run) => !hasValidationData(run), why: 'because data.validationFraction is 0' },

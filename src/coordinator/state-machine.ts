@@ -1,6 +1,5 @@
 import type { Effect, Event } from './core/events.ts';
-import { judgeDeparture, resumeAfterDivergence } from './core/faults/divergence.ts';
-import { readmit } from './core/faults/suspension.ts';
+import { judgeDeparture, judgeHostValidation, readmit, resumeAfterDivergence } from './core/faults/index.ts';
 import { islandSaved } from './core/lifecycle/checkpoint.ts';
 import { advance, afterMerge, beginVerification, endRun, enterPhase, islandReady } from './core/lifecycle/phases.ts';
 import { validateBeforeStop, whyComplete } from './core/lifecycle/stop-rules.ts';
@@ -115,6 +114,8 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     // Validation, checkpoints and stopping
     case 'evaluated':
       return answerEvaluation(tx, event);
+    case 'host-validated':
+      return judgeHostValidation(tx, event);
     case 'saved':
       return islandSaved(tx, event.island, event.checkpoint);
     case 'validation-requested':

@@ -113,7 +113,7 @@ function metricRows(metrics: Summary['metrics']): string {
 
 /** Stands for the summary's warning, which names the sites. */
 const SITES_WARNING =
-  "At most sites, the validation loss ends far above its lowest value; the run's summary has details.";
+  "An island's validation loss ends above its lowest value, or its updates were skipped; the run's summary has details.";
 
 const warningItems = (s: Summary, metrics: Summary['metrics']): string =>
   [

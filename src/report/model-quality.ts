@@ -1,5 +1,6 @@
 import type { LimitedLoss } from '../coordinator/core/validation/evaluation-state.ts';
 import { count, percent } from '../util/format.ts';
+import { sanitized } from '../util/terminal-text.ts';
 import type { Summary } from './summary.ts';
 
 /** A model's quality metric: perplexity for text, accuracy for classification, and otherwise only the loss. */
@@ -66,6 +67,7 @@ export function headlineOf(
     | 'privateData'
     | 'dpo'
     | 'isLossUnconfirmed'
+    | 'lossMeasuredBy'
   >,
 ): Headline {
   const { before, after, limited } = s.validationLoss;
@@ -78,7 +80,7 @@ export function headlineOf(
       name: 'validation loss',
       before,
       after,
-      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${describeLimitedLoss(limited)}`}${s.isLossUnconfirmed ? '; unconfirmed' : ''}`,
+      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData !== true ? 'the run' : s.lossMeasuredBy?.host ? 'the host' : 'its sites') : 'each island, by its own model'}${limited === undefined ? '' : `; ${describeLimitedLoss(limited)}`}${s.isLossUnconfirmed ? '; unconfirmed' : ''}`,
     };
   return {
     name: 'training loss',
@@ -142,3 +144,9 @@ export function overfittingWarning(s: Parameters<typeof overfittingNotice>[0]): 
 
 export const suspensionLines = ({ suspensions = [] }: Pick<Summary, 'suspensions'>): readonly string[] =>
   suspensions.map(({ island, step, reason }) => `${island} was suspended at step ${step}: ${reason}.`);
+
+/** Who has measured the final loss, unless it is the usual mean of several islands. */
+export function measurerOf({ lossMeasuredBy: by }: Pick<Summary, 'lossMeasuredBy'>): string | undefined {
+  if (by === undefined || by.islands.length > 1) return undefined;
+  return by.host ? 'the host' : `${sanitized(by.islands[0] ?? '')} alone`;
+}

@@ -18,6 +18,7 @@ import { rowsOf, truncated, wrapped } from '../util/terminal-width.ts';
 import {
   divergenceLines,
   headlineOf,
+  measurerOf,
   overfittingWarning,
   qualityOf,
   rollbackLines,
@@ -161,12 +162,13 @@ function resultFacts(s: Summary): readonly Fact[] {
   const note = lossNoteOf(s);
   const savedStep = s.best?.step ?? s.diverged?.keptStep ?? s.steps;
   const isLast = savedStep === (s.checkpointStep ?? s.steps);
+  const by = measurerOf(s) === undefined ? '' : `, measured by ${measurerOf(s)}`;
   const text =
     name === 'training loss'
       ? `${loss(after)} (the run had no validation)`
       : (before ?? after) === null && !s.isLossUnconfirmed
         ? `unknown${s.privateData === true ? ', because no site sent a score' : ''}`
-        : `${loss(before)} → ${s.isLossUnconfirmed ? 'unconfirmed' : loss(after)}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)})`}`;
+        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)})`}`;
   return [
     { priority: 'essential', label: name, text, fit: 'wrap' },
     ...(second === null || s.accuracy === null

@@ -16,6 +16,7 @@ import { energyAccountingLines } from './energy-text.ts';
 import {
   divergenceLines,
   headlineOf,
+  measurerOf,
   overfittingNotice,
   qualityOf,
   rollbackLines,
@@ -100,6 +101,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
       return fact(i === 0 ? 'sources' : '', `${sanitized(source.name)}: ${losses}${usageText(source)}`);
     }),
     ...(s.adapterMerge === undefined ? [] : [fact('saved model', mergeText(s.adapterMerge))]),
+    ...(measurerOf(s) === undefined ? [] : [fact('measured by', measurerOf(s)!)]),
     ...(s.lossNotice === undefined ? [] : [fact('note', sanitized(s.lossNotice, MAX_QUOTED_CHARS))]),
     ...(s.sitesWarning === undefined ? [] : [fact('warning', sanitized(s.sitesWarning, MAX_QUOTED_CHARS))]),
     ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),

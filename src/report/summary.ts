@@ -68,14 +68,24 @@ export interface Summary {
     /** The islands' own figures, if the host replaced one by measuring the saved model or the unquantized base. */
     readonly onIslands?: { readonly before: number | null; readonly after: number | null };
   };
-  /** Set in an open run if the `after` figures are null because only one island has measured them. */
+  /** In a served run: who has measured `validationLoss.after`. Lists at most 64 islands. */
+  readonly lossMeasuredBy?: { readonly host: boolean; readonly islands: readonly string[] };
+  /** Set in a public run if only one island has measured the `after` figures. */
   readonly isLossUnconfirmed?: true;
   /** The results of each source of a data mixture. */
   readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
   readonly lossNotice?: string;
-  /** Set if most sites of a federation end far above their lowest loss: which sites, and where an earlier model is. */
+  /** Set if an island's loss ends above its lowest, or its updates were skipped: the figures, and what to do. */
   readonly sitesWarning?: string;
+  /** With such a rise: each evaluator's own validation losses. */
+  readonly lossByIsland?: readonly {
+    readonly island: string;
+    readonly first: number;
+    readonly lowest: number;
+    readonly lowestStep: number;
+    readonly last: number;
+  }[];
   /** Set if the adapter was trained on a quantized base. */
   readonly adapterMerge?: AdapterMerge;
   /** Set when the run's data stayed at its sites. */

@@ -35,6 +35,10 @@ const summarySchema = z.object({
   work: workSchema.optional().catch(undefined),
   wallS: amount,
   validationLoss: z.object({ before: known.optional(), after: known }),
+  lossMeasuredBy: z
+    .object({ host: z.boolean(), islands: z.array(z.string()) })
+    .optional()
+    .catch(undefined),
   isLossUnconfirmed: z.literal(true).optional().catch(undefined),
   lossNotice: z.string().optional().catch(undefined),
   sitesWarning: z.string().optional().catch(undefined),

@@ -1,9 +1,10 @@
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
+import { maxUpdateNorm } from '../../src/coordinator/core/faults/index.ts';
 import { returnedTo, type TrainingProgress } from '../../src/coordinator/core/faults/rollback.ts';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import { HeartbeatMonitor, timeoutReason } from '../../src/coordinator/core/membership/heartbeats.ts';
 import { islandOf } from '../../src/coordinator/core/membership/roster.ts';
-import { isConsistent, maxUpdateNorm } from '../../src/coordinator/core/merge/claims.ts';
+import { isConsistent } from '../../src/coordinator/core/merge/claims.ts';
 import { deadlineMs } from '../../src/coordinator/core/merge/merging.ts';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { isAwaited } from '../../src/coordinator/core/schedule/schedule.ts';

@@ -1,4 +1,4 @@
-import { hasValidationData, holdsOutOwn, validationSources } from '../../protocol/run-file/job.ts';
+import { hasValidationData, heldOutShare, holdsOutOwn, validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { SettingError } from '../../util/setting-error.ts';
 
@@ -11,13 +11,7 @@ export function checkValidation(job: Job): void {
       'data.validation and rl.validationFile are both set.',
       'Remove one of them.',
     );
-  if (holdsOutOwn(job) && validationSources(job).length > 0)
-    throw new SettingError(
-      ['data.validation'],
-      'data.validation is set, but with data.private each site validates on its own examples.',
-      'Remove data.validation, and score that file afterwards with `heliotrope eval RUN --data FILE`.',
-    );
-  if (hasValidationData(job) || rl?.heldOut !== undefined) return;
+  if ((holdsOutOwn(job) ? heldOutShare(job) > 0 : hasValidationData(job)) || rl?.heldOut !== undefined) return;
   const refuse = (what: string, remedy: string): never => {
     throw new SettingError(['data.validationFraction'], `data.validationFraction is 0, but ${what}.`, remedy);
   };

@@ -2,7 +2,7 @@ import type { IslandMessage } from '../../protocol/messages.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { integer } from '../../util/format.ts';
-import { suspensionOf } from '../core/faults/suspension.ts';
+import { suspensionOf } from '../core/faults/index.ts';
 import { isPicked } from '../core/membership/sampling.ts';
 import { entryOf } from '../core/persistent-map.ts';
 import {

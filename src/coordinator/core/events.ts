@@ -7,10 +7,15 @@ import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts'
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
-import type { ConductEvent, ConductRecord, Cosines } from './faults/conduct-state.ts';
-import type { ValidatedModel } from './faults/divergence-state.ts';
 import type { TrainingProgress } from './faults/rollback.ts';
-import type { RollbackRecord, VerificationEvent } from './faults/rollback-state.ts';
+import type {
+  ConductRecord,
+  DivergenceWatch,
+  FaultEvent,
+  HostValidation,
+  RollbackRecord,
+  VerificationEvent,
+} from './faults/state.ts';
 import type { EnergyClaim, EnergyRejection } from './feature-state/energy-state.ts';
 import type { HandOverEffect, HandOverEvent } from './feature-state/hand-over-state.ts';
 import type { RlEvent, RlRecord } from './feature-state/rl-state.ts';
@@ -82,7 +87,6 @@ export type Event =
       readonly steps: number;
       readonly tokens: number;
       readonly length?: number | undefined;
-      readonly cosines?: Cosines | undefined;
       /** Butterfly all-reduce: the update stays on the island, which reports its norm instead of uploading it. */
       readonly isOffered?: true;
       /** The relay that holds the update, if any. */
@@ -168,7 +172,7 @@ export type Event =
   | RlEvent
   | HandOverEvent
   | VerificationEvent
-  | ConductEvent
+  | FaultEvent
   | { readonly kind: 'tick' };
 
 export interface Region {
@@ -245,8 +249,10 @@ export type Effect =
   | { readonly kind: 'save'; readonly checkpoint: string }
   /** Saves the current weights as a candidate for the best model, while they are validated. */
   | { readonly kind: 'save-candidate'; readonly merges: number; readonly progress?: TrainingProgress }
-  /** Keeps the candidate if it is the best saved model, and discards it otherwise. */
-  | { readonly kind: 'rank-candidate'; readonly model: ValidatedModel }
+  /** Keeps the saved weights of these two models, and discards the others. */
+  | ({ readonly kind: 'rank-candidate' } & Pick<DivergenceWatch, 'best' | 'fallback'>)
+  /** Validates the current weights on a federation's reference set; answered by `host-validated`. */
+  | ({ readonly kind: 'validate-on-host' } & HostValidation)
   /** Tail averaging: replaces the model's parameters with the running average of the recent merged models. */
   | { readonly kind: 'settle' }
   /** Finishes the checks of rented islands' work; answered by `verified`. */

@@ -1,3 +1,4 @@
+import type { Conduct, DivergenceWatch } from './faults/state.ts';
 import { recounted } from './membership/roster.ts';
 import { UNKNOWN_SHARD } from './membership/shards.ts';
 import { UNKNOWN_PACE } from './merge/claims.ts';
@@ -36,7 +37,21 @@ export function upgradeState(state: RunState): RunState {
     })),
     checkpoint: checkpointOf(state.checkpoint, training),
     banned: table(state.banned),
+    ...(state.divergence && { divergence: watchOf(state.divergence) }),
   };
+}
+
+/** Keeps the baseline and a rollback in progress. Version 0.6.0 also stored comparisons between islands. */
+function watchOf(stored: DivergenceWatch & { readonly confirmed?: DivergenceWatch['best'] }): DivergenceWatch {
+  if (!('first' in stored)) return stored;
+  const { best, confirmed, high, failedIslands, savedMerges, diverged, isFatal, recovery, blame, halt } = stored;
+  return { best, fallback: confirmed, high, failedIslands, savedMerges, diverged, isFatal, recovery, blame, halt };
+}
+
+/** An island that version 0.6.0 had found to train well has updates in every baseline. */
+function conductOf(stored: Conduct & { readonly isProven?: boolean }): Conduct {
+  const { isProven, ...conduct } = stored;
+  return isProven === true ? { ...conduct, merges: [0, 0] } : conduct;
 }
 
 /** The old roster format: islands by name, in hash buckets. */
@@ -52,6 +67,7 @@ function islandsOf({ islands, fragments }: RunState): PersistentMap<Island> {
       island.name,
       {
         ...island,
+        ...(island.conduct && { conduct: conductOf(island.conduct) }),
         evaluates: island.evaluates ?? true,
         lapses: island.lapses ?? 0,
         missed: island.missed ?? 0,

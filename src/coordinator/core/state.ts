@@ -7,10 +7,15 @@ import type { Role } from '../../protocol/rl.ts';
 import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
-import type { Conduct, Cosines, OpenRunSettings, Suspension } from './faults/conduct-state.ts';
-import type { DivergenceWatch } from './faults/divergence-state.ts';
-import type { NormSample } from './faults/norm-outliers.ts';
-import type { Rollback, VerificationStage } from './faults/rollback-state.ts';
+import type {
+  Conduct,
+  DivergenceWatch,
+  NormSample,
+  OpenRunSettings,
+  Rollback,
+  Suspension,
+  VerificationStage,
+} from './faults/state.ts';
 import type { IslandEnergy } from './feature-state/energy-state.ts';
 import type { HandOverState } from './feature-state/hand-over-state.ts';
 import type { RlState } from './feature-state/rl-state.ts';
@@ -49,6 +54,8 @@ export interface RunSettings {
     readonly epochSteps?: number;
     /** Whether each island validates on its own private data, which other islands cannot cross-check. */
     readonly own?: boolean;
+    /** Whether the host of a federation has a reference validation set, on which its own result decides. */
+    readonly hasReference?: true;
     /** Set if the final validation asks the sites for their metrics. */
     readonly metrics?: TotalsShape;
   };
@@ -68,7 +75,7 @@ export interface RunSettings {
     /** The step at which the data begin to repeat. Before it, a low training loss shows degenerate data, not overfitting. */
     readonly firstEpochSteps?: number;
   };
-  /** Set if faults are blamed on islands (`suspension.ts`). Absent in simulations, and in logs from earlier versions. */
+  /** Set if faults are blamed on islands (`faults/index.ts`). Absent in simulations, and in logs from earlier versions. */
   readonly open?: OpenRunSettings | undefined;
   /** Saves every validated model as a candidate for the best, also without `divergence`. */
   readonly keepsBest?: boolean;
@@ -191,6 +198,8 @@ export interface RunState {
   readonly siteTotals?: SiteTotals;
   /** The run's merge count at the time of the last validation loss. */
   readonly lastLossMerges: number;
+  /** In an open run: the first islands that have measured `lastLoss`, and whether two agree on each part. */
+  readonly lastValidation?: { readonly evaluators: readonly string[]; readonly isCrossChecked: boolean } | undefined;
   /** For early stopping: the best loss, and the number of validations since. */
   readonly lowest?: { readonly loss: number; readonly validations: number } | undefined;
   readonly divergence?: DivergenceWatch;
@@ -265,7 +274,6 @@ export interface Island {
   readonly invitation: string | null;
   /** The number of protocol errors by this island, such as malformed frames or wrong signatures. */
   readonly offences: number;
-  /** Set in an open run. */
   readonly conduct?: Conduct;
   readonly evaluates: boolean;
   /** Evaluation parts that the island missed or got wrong. Islands with fewer are asked first. */
@@ -448,7 +456,8 @@ export interface ArrivedUpdate {
   readonly steps: number;
   readonly tokens: number;
   readonly length?: number | undefined;
-  readonly cosines?: Cosines;
+  /** A trial or a probation leaves the update out: it counts no steps, and has no weight. */
+  readonly isExcluded?: true;
   /** Staleness: the number of merges since the model version on which this update was trained, if any. */
   readonly behind?: number;
   /** Butterfly all-reduce: the update stays on its island instead of being uploaded. */
@@ -468,7 +477,7 @@ export interface LateUpdate {
 }
 
 /** An island's part in a merge. Its round counts as merged even if the weight is 0. */
-export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered' | 'cosines'> {
+export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered' | 'isExcluded'> {
   readonly island: string;
   readonly weight: number;
 }

@@ -7,7 +7,7 @@ import { explainedStatus } from '../../protocol/status.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
-import { suspensionOf, usesTaken } from '../core/faults/suspension.ts';
+import { suspensionOf, usesTaken } from '../core/faults/index.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/membership/admission.ts';
 import { heartbeatTimeoutOf } from '../core/membership/heartbeats.ts';
 import { islandOf } from '../core/membership/roster.ts';

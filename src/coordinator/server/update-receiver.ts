@@ -4,9 +4,9 @@ import { workText } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { UpdateNorm } from '../aggregation/aggregation.ts';
 import type { Event } from '../core/events.ts';
-import { Directions } from '../core/faults/directions.ts';
+import { maxUpdateNorm } from '../core/faults/index.ts';
 import { islandOf } from '../core/membership/roster.ts';
-import { isConsistent, maxUpdateNorm } from '../core/merge/claims.ts';
+import { isConsistent } from '../core/merge/claims.ts';
 import { lateOf } from '../core/merge/late-updates.ts';
 import { has } from '../core/persistent-map.ts';
 import { acceptsUpload, isAwaited } from '../core/schedule/schedule.ts';
@@ -40,7 +40,6 @@ export class UpdateReceiver {
   readonly #options: ServerOptions;
   readonly #effects: EffectExecutor;
   readonly #receipts: Receipts;
-  readonly #directions = new Directions();
   readonly #context: UpdateReceiverContext;
 
   constructor(options: ServerOptions, effects: EffectExecutor, receipts: Receipts, context: UpdateReceiverContext) {
@@ -233,9 +232,7 @@ export class UpdateReceiver {
     const claimed = { steps, tokens, form, codec };
     this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
     accepted?.();
-    const sample = this.#options.settings.open && measured.sample;
-    const cosines = this.#directions.compare(fragment, now.version, island, sample);
-    this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length, cosines });
+    this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length });
   }
 
   #leaveOut(peer: Peer, island: string, { fragment, round, steps }: Claimed, reason: string, length?: number): void {

@@ -1,6 +1,6 @@
 import type { Effect, Event } from '../core/events.ts';
-import type { ValidatedModel } from '../core/faults/divergence-state.ts';
-import type { TrainingProgress } from '../core/faults/rollback.ts';
+import type { TrainingProgress } from '../core/faults/index.ts';
+import type { ValidatedModel } from '../core/faults/state.ts';
 import { islandOf } from '../core/membership/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
@@ -78,10 +78,8 @@ export interface RunStore {
  */
 export interface Pins {
   readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
-  /** The best model from before the results of one island alone, in case those prove false. */
+  /** The earlier baseline that the state names as `fallback`. */
   readonly confirmed: Pins['best'];
-  /** A federation's former best model, while most of its sites prefer it (`run/lifecycle/earlier-model.ts`). */
-  readonly earlier: Pins['best'];
   readonly candidate: {
     readonly model: Pick<ValidatedModel, 'merges'> & Resumable;
     readonly blobs: Snapshot['blobs'];

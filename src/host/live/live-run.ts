@@ -5,7 +5,6 @@ import type { IslandDetail, IslandView, Site } from '../../api-schemas/islands.t
 import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { RUN_VERIFIES, verificationStatusOf } from '../../coordinator/api/verification-status.ts';
-import { isUnconfirmed } from '../../coordinator/core/faults/confirmation.ts';
 import { totalProgress } from '../../coordinator/core/membership/membership.ts';
 import { allIslands, islandOf } from '../../coordinator/core/membership/roster.ts';
 import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -24,6 +23,7 @@ import { readOverride, writeOverride } from '../../provider/inputs/manual-overri
 import { changeMode } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
 import type { LiveRecord } from '../../report/records.ts';
+import { isUnconfirmed } from '../../run/faults/measured-loss.ts';
 import { meanInitialBytes } from '../../run/lifecycle/costs.ts';
 import type { RunHandle } from '../../run/lifecycle/run-handle.ts';
 import { homeOf } from '../../run/views/home-days.ts';
@@ -205,7 +205,7 @@ export class LiveRun implements RunSource {
       trainedStep: Math.max(runStep, Math.floor(stepsDone(this.#view))),
       islands: counts,
       validationLoss: state.lastLoss,
-      ...(state.lastLoss !== null && isUnconfirmed(server.settings, state) && { isLossUnconfirmed: true }),
+      ...(state.lastLoss !== null && isUnconfirmed(server) && { isLossUnconfirmed: true }),
       trainingLoss: meanLoss(all),
       accuracy: state.lastAccuracy,
       tokens,

@@ -17,7 +17,9 @@ const tableSchema = z.strictObject({
     .describe('The column to predict, or several for a regression.'),
   validation: paths
     .optional()
-    .describe('Validation rows, in files with the columns of `table`. Nothing is then held out of `table`.'),
+    .describe(
+      'Validation rows, in files with the columns of `table`. Nothing is then held out of `table`. In a federation, a reference set that stays on the host and chooses the result.',
+    ),
   columns: z
     .union([
       z.array(z.string().min(1)).min(1).max(200_000),
@@ -62,7 +64,7 @@ const imagesSchema = z.strictObject({
   validation: paths
     .optional()
     .describe(
-      'Validation images: folders like `images`, or an IDX file of images and one of labels. Nothing is then held out of `images`.',
+      'Validation images: folders like `images`, or an IDX file of images and one of labels. Nothing is then held out of `images`. In a federation, a reference set that stays on the host and chooses the result.',
     ),
   size: z
     .union([

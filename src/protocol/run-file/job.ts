@@ -17,9 +17,9 @@ export function unitOf(job: Pick<Job, 'data' | 'model'>): Unit {
 export const validationSources = ({ data }: Pick<Job, 'data'>): readonly string[] =>
   ('validation' in data && data.validation) || [];
 
-/** The fraction of the data held out for validation; 0 with `data.validation`, and for an external model. */
+/** The fraction of the data held out for validation; 0 with a shared `data.validation`, and for an external model. */
 export const heldOutShare = ({ data }: Pick<Job, 'data'>): number =>
-  'heldOut' in data && validationSources({ data }).length === 0 ? data.heldOut : 0;
+  'heldOut' in data && (holdsOutOwn({ data }) || validationSources({ data }).length === 0) ? data.heldOut : 0;
 
 /** False if `data.validationFraction: 0` turns validation off. An external model's islands bring their own data. */
 export const hasValidationData = ({ data }: Pick<Job, 'data'>): boolean =>
@@ -33,6 +33,10 @@ export const hasValidationData = ({ data }: Pick<Job, 'data'>): boolean =>
  */
 export const holdsOutOwn = ({ data }: Pick<Job, 'data'>): boolean =>
   data.private && ('table' in data || 'images' in data);
+
+/** Whether the host of a federation has validation data of its own, which no site sees. */
+export const hasReferenceSet = (job: Pick<Job, 'data'>): boolean =>
+  holdsOutOwn(job) && validationSources(job).length > 0;
 
 /** Whether the sites report metrics. Under differential privacy they do not, because ε would not cover them. */
 export const sendsMetrics = (job: Pick<Job, 'data' | 'inner' | 'outer'>): boolean =>

@@ -1,11 +1,12 @@
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
-import { isRefuted } from '../../coordinator/core/faults/confirmation.ts';
-import { isBetter, staysAsFallback } from '../../coordinator/core/faults/divergence.ts';
-import type { ValidatedModel } from '../../coordinator/core/faults/divergence-state.ts';
-import { endsDamaged } from '../../coordinator/core/faults/final-model.ts';
-import { isDiscarded, type TrainingProgress } from '../../coordinator/core/faults/rollback.ts';
-import { lossBeside, outdates } from '../../coordinator/core/faults/site-losses.ts';
-import type { RunState } from '../../coordinator/core/state.ts';
+import {
+  endsWorse,
+  isDiscarded,
+  type TrainingProgress,
+  validatesOwnData,
+} from '../../coordinator/core/faults/index.ts';
+import type { DivergenceWatch, ValidatedModel } from '../../coordinator/core/faults/state.ts';
+import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
@@ -19,15 +20,17 @@ import { type Checkpointed, readModel, readModelToDisk, saveParameters } from '.
 /** The weights that a run ends with. */
 export interface KeptModel {
   readonly parameters: ParameterArrays;
-  /** Set if they are those of an earlier validation, because the run diverged, ends damaged or keeps its best model. */
-  readonly validated?:
-    | Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses' | 'witness' | 'siteLosses'>
-    | undefined;
-  /** The host's own result for them, if it had to confirm an island's. */
+  /** Set if they are those of an earlier validation, because the run diverged, ends worse or keeps its best model. */
+  readonly validated?: Omit<ValidatedModel, 'merges'> | undefined;
+  /** The host's own result for them, if it has measured them to choose the result. */
   readonly measured?: Pick<Measured, 'loss' | 'accuracy' | 'sourceLosses'>;
 }
 
-export type ConfirmModel = (kept: KeptModel & { readonly validated: ValidatedModel }) => Promise<KeptModel | undefined>;
+/** A run at its end. */
+export interface EndedRun {
+  readonly settings: RunSettings;
+  readonly state: RunState;
+}
 
 /** A likelihood ratio of about 150, which is very strong evidence (Kass and Raftery, Bayes Factors, 1995). */
 const MIN_EVIDENCE_NATS = 5;
@@ -47,7 +50,7 @@ export function beatsLastModel(
 }
 
 /**
- * Keeps the weights with the lowest validation loss in the run's stores, so that they survive a restart or failover.
+ * Keeps the weights of the baseline and its fallback in the run's stores, so that they survive a restart or failover.
  * Optimizer state is not saved. Blobs are named by content, so a checkpoint of the same merge shares them.
  */
 export class BestModel {
@@ -67,18 +70,15 @@ export class BestModel {
     await this.#delete(await this.#store.pin('candidate', { model: { merges, ...(progress && { progress }) }, blobs }));
   }
 
-  /** Makes the candidate the best model if its loss is lower, and discards it otherwise. */
-  async rankCandidate(model: ValidatedModel): Promise<void> {
+  /** Keeps the candidate if it has become the baseline, and the former baseline if it has become the fallback. */
+  async rankCandidate({ best, fallback }: Pick<DivergenceWatch, 'best' | 'fallback'>): Promise<void> {
     const candidate = await this.#store.pinned('candidate');
-    if (candidate?.model.merges !== model.merges) return;
-    const best = await firstPinned(this.#store, (each) => !isRefuted(each, model.refuted));
-    if (best === undefined || isBetter(model, best.model)) {
-      if (best !== undefined && staysAsFallback(best.model, model))
-        await this.#delete(await this.#store.pin('confirmed', best));
-      if (best !== undefined && model.isIndexed) await this.#keepEarlier(best, model);
-      await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
-      if (best?.model.witness !== undefined && model.witness === undefined)
-        await this.#delete(await this.#store.pin('confirmed', undefined));
+    if (candidate === undefined) return;
+    if (candidate.model.merges === best?.merges) {
+      const former = await this.#store.pinned('best');
+      if (fallback === undefined || fallback.merges === former?.model.merges)
+        await this.#delete(await this.#store.pin('confirmed', fallback && former));
+      await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...best } }));
     }
     await this.#delete(await this.#store.pin('candidate', undefined));
   }
@@ -88,42 +88,29 @@ export class BestModel {
     return readBestModel(this.#store, this.#blobs, prepared, state, folderForCopy(this.#aggregation));
   }
 
-  /**
-   * The weights that replace the run's last ones as its result, if any. With `checkpoints.keepBest`, only trained
-   * models compete: the user already has the initial one.
-   *
-   * @param confirm returns the model if its loss can be relied on. Otherwise the best one from before it is tried.
-   */
-  async result(
-    prepared: PreparedRun,
-    state: RunState,
-    confirm: ConfirmModel = async (kept) => kept,
-  ): Promise<KeptModel | undefined> {
-    const { diverged, first } = state.divergence ?? {};
-    if (diverged === undefined && !(prepared.job.checkpoints.keepBest ?? endsDamaged(state))) return undefined;
-    for (const pin of ['best', 'confirmed'] as const) {
-      const saved = await this.#store.pinned(pin);
-      if (saved === undefined || !isSound(state, saved.model)) continue;
-      const isText = 'paths' in prepared.job.data;
-      const beatsLast = beatsLastModel(lossBeside(state, saved.model, 'last'), state, isText);
-      if (!(diverged === undefined ? beatsLast : beatsInitialModel(saved.model, state))) break;
-      const parameters = await readWeights(this.#blobs, saved.blobs, prepared, folderForCopy(this.#aggregation));
-      const kept = await confirm({ parameters, validated: saved.model });
-      if (kept !== undefined) return kept;
-    }
-    if (diverged === undefined) return undefined;
-    const initial = initialResultOf(state);
-    const witness = first?.runStep === 0 ? first.witness : undefined;
+  /** The saved models that no rollback has discarded, the latest first. */
+  saved({ state }: EndedRun): Promise<readonly Pins['best'][]> {
+    return savedModels(this.#store, state);
+  }
+
+  async weightsOf(prepared: PreparedRun, { model, blobs }: Pins['best']): Promise<KeptModel> {
     return {
-      parameters: initialParameters(prepared),
-      validated: initial && { ...initial, ...(witness && { witness }) },
+      parameters: await readWeights(this.#blobs, blobs, prepared, folderForCopy(this.#aggregation)),
+      validated: model,
     };
   }
 
-  async #keepEarlier(best: Pins['best'], next: ValidatedModel): Promise<void> {
-    const pinned = await this.#store.pinned('earlier');
-    const kept = [pinned, best].find((each) => each !== undefined && !outdates(next, each.model));
-    if (kept !== pinned) await this.#delete(await this.#store.pin('earlier', kept));
+  /** The weights that replace the run's last ones as its result according to the evaluators, if any. */
+  async result(prepared: PreparedRun, run: EndedRun): Promise<KeptModel | undefined> {
+    const { settings, state } = run;
+    if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
+    const best = await savedBaseline(this.#store, state);
+    if (best === undefined || !(prepared.job.checkpoints.keepBest ?? endsWorse(run))) return undefined;
+    // The mean loss of sites depends on which of them have validated, so their votes decide.
+    const beatsLast = validatesOwnData(settings)
+      ? best.model.merges !== state.lastLossMerges
+      : beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data);
+    return beatsLast ? this.weightsOf(prepared, best) : undefined;
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {
@@ -131,35 +118,29 @@ export class BestModel {
   }
 }
 
-async function firstPinned(
-  store: Pick<RunStore, 'pinned'>,
-  counts: (model: ValidatedModel) => boolean,
-): Promise<Pins['best'] | undefined> {
-  const best = await store.pinned('best');
-  if (best === undefined || counts(best.model)) return best;
-  const confirmed = await store.pinned('confirmed');
-  return confirmed !== undefined && counts(confirmed.model) ? confirmed : undefined;
+async function savedModels(store: Pick<RunStore, 'pinned'>, state: RunState): Promise<readonly Pins['best'][]> {
+  const pins = [await store.pinned('best'), await store.pinned('confirmed')];
+  return pins.flatMap((pin) => (pin === undefined || isDiscarded(state, pin.model.merges) ? [] : pin));
 }
 
-export const isSound = (state: RunState, model: ValidatedModel): boolean =>
-  !isRefuted(model, state.divergence?.refuted) && !isDiscarded(state, model.merges);
+/** The saved weights of the baseline; undefined if the baseline is the initial model. */
+export async function savedBaseline(
+  store: Pick<RunStore, 'pinned'>,
+  state: RunState,
+): Promise<Pins['best'] | undefined> {
+  // Up to version 0.6.0, the best model of a large run could be later than the best saved one.
+  const { merges = 0 } = state.divergence?.best ?? {};
+  return (await savedModels(store, state)).find(({ model }) => model.merges <= merges);
+}
 
-/** The best saved model whose validation other islands have not refuted. */
-export const soundBest = (store: Pick<RunStore, 'pinned'>, state: RunState): Promise<Pins['best'] | undefined> =>
-  firstPinned(store, (model) => isSound(state, model));
-
-/** The best saved model, or without `blobs` the initial one, if none is better. */
+/** The saved baseline, or without `blobs` the initial model. */
 export async function findBestModel(
   store: Pick<RunStore, 'pinned'>,
   state: RunState,
 ): Promise<Pick<KeptModel, 'validated'> & { readonly blobs?: Snapshot['blobs'] }> {
-  const best = await soundBest(store, state);
-  if (best !== undefined && beatsInitialModel(best.model, state)) return { blobs: best.blobs, validated: best.model };
-  return { validated: initialResultOf(state) };
+  const best = await savedBaseline(store, state);
+  return best === undefined ? { validated: initialResultOf(state) } : { blobs: best.blobs, validated: best.model };
 }
-
-export const beatsInitialModel = (model: ValidatedModel, state: RunState): boolean =>
-  state.firstLoss === null || lossBeside(state, model, 'first') < state.firstLoss;
 
 const initialResultOf = ({ firstLoss, firstAccuracy }: RunState): KeptModel['validated'] =>
   firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy };

@@ -1,16 +1,22 @@
 import type { StatePieces } from '../../coordinator/aggregation/state-pieces.ts';
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/faults/rollback.ts';
-import type { RollbackRecord } from '../../coordinator/core/faults/rollback-state.ts';
-import { progressAtBest, progressAtStart, returnedFromSpike } from '../../coordinator/core/faults/spike-recovery.ts';
+import {
+  progressAtBest,
+  progressAtStart,
+  returnedFromSpike,
+  returnedTo,
+  type TrainingProgress,
+  trainingProgressOf,
+} from '../../coordinator/core/faults/index.ts';
+import type { RollbackRecord } from '../../coordinator/core/faults/state.ts';
 import { initialState } from '../../coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { beatsInitialModel, soundBest } from './best-model.ts';
+import { savedBaseline } from './best-model.ts';
 import { stateFrom } from './model-state.ts';
 import type { RestorePoints } from './restore-points.ts';
 import { openCheckpoint, saveCheckpoint, saveRestorePoint } from './run-checkpoint.ts';
@@ -94,8 +100,8 @@ export class StoredRestorePoints implements RestorePoints {
    */
   async recover(now: RunState, initial: () => ParameterArrays): Promise<boolean> {
     const { settings, store, aggregation } = this.#options;
-    const best = await soundBest(store, now);
-    const isInitial = settings.open !== undefined && (best === undefined || !beatsInitialModel(best.model, now));
+    const best = await savedBaseline(store, now);
+    const isInitial = settings.open !== undefined && best === undefined;
     if (isInitial) {
       const progress = progressAtStart(initialState(settings), now);
       await store.saveRestorePoint(BEST_MODEL, { progress, blobs: {}, best: undefined, optimizer: undefined });

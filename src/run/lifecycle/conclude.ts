@@ -25,12 +25,13 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
 import { savingTrained } from '../checkpoints/save-model.ts';
+import type { Findings } from '../faults/earlier-model.ts';
+import { measureSavedModel, withMeasuredLoss } from '../faults/measured-loss.ts';
 import { withTrained } from '../prepare/parameters.ts';
 import { NUMBERS } from '../prepare/prepare-question.ts';
 import { scoreRun } from '../tasks/score-run.ts';
 import { writeReport } from '../views/write-report.ts';
 import { withBestModel } from './best-summary.ts';
-import { measureSavedModel, withConfirmedLoss } from './confirmed-loss.ts';
 import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
 import { finalMetrics } from './final-metrics.ts';
@@ -45,7 +46,7 @@ const SLOW_OUTPUT_PARAMETERS = 50e6;
  * Writes a run's outputs: the model, summary, model card and report.
  * @param closeStore called after the slow outputs, since open pages read the store until then and the report needs it
  * @param signal cancels the host's validation and task scoring
- * @param compareWithEarlier returns the summary's `sitesWarning`
+ * @param compareWithEarlier returns what the run has left undecided
  */
 export async function conclude(
   { prepared, folder }: OpenedRun,
@@ -56,7 +57,7 @@ export async function conclude(
   say: (sentence: string) => void,
   closeStore: (summary: Summary) => Promise<void> = async () => {},
   signal?: AbortSignal,
-  compareWithEarlier: () => Promise<string | undefined> = async () => undefined,
+  compareWithEarlier: () => Promise<Findings> = async () => ({}),
 ): Promise<Summary> {
   const kept = 'parameters' in trained ? trained : { parameters: trained };
   const parameters = withTrained(prepared, kept.parameters);
@@ -92,7 +93,7 @@ export async function conclude(
   const weightsSha256 = await tryOptionalOutput("the model's checksums", say, () => weightChecksums(folder, checksums));
   const samples = await tryOptionalOutput('the text samples', say, () => sampling);
   const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder, say));
-  const sitesWarning = await tryOptionalOutput('the comparison with earlier models', say, compareWithEarlier);
+  const findings = await tryOptionalOutput('the comparison with earlier models', say, compareWithEarlier);
   const simulation = simulationOf({ folder });
   // Summarized first, so that the run's time and energy exclude scoring.
   const totals = summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []);
@@ -109,15 +110,10 @@ export async function conclude(
   const title = readTitle(folder);
   const measure = () => measureSavedModel({ prepared, folder }, { parameters }, say, signal);
   const summary: Summary = {
-    ...(await withConfirmedLoss(
-      saved.describe(isBest ? withBestModel(outcome, kept) : outcome),
-      server,
-      kept,
-      measure,
-    )),
+    ...(await withMeasuredLoss(saved.describe(isBest ? withBestModel(outcome, kept) : outcome), server, kept, measure)),
     ...metrics,
     ...unmerged,
-    ...(sitesWarning === undefined ? {} : { sitesWarning }),
+    ...findings,
     ...(weightsSha256 === undefined ? {} : { weightsSha256 }),
     ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),

@@ -1,6 +1,5 @@
 import { divergenceRemedy } from '../../config/checks/stability-checks.ts';
-import { describeDivergence } from '../../coordinator/core/faults/divergence.ts';
-import { failedRecoveries } from '../../coordinator/core/faults/spike-recovery.ts';
+import { describeDivergence, failedRecoveries } from '../../coordinator/core/faults/index.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';

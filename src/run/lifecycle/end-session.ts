@@ -14,14 +14,15 @@ import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { readResult } from '../checkpoints/model-state.ts';
 import type { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import type { DeliveredShards } from '../data/delivered-shards.ts';
+import { chooseResult } from '../faults/choose-result.ts';
+import { reportUndecided } from '../faults/earlier-model.ts';
+import { measureCandidate } from '../faults/measured-loss.ts';
 import type { HubPusher } from '../publish/hub-pusher.ts';
 import type { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { writeRecipients } from '../result/result-downloads.ts';
 import type { Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
-import { confirmingModel, measureCandidate } from './confirmed-loss.ts';
 import type { CostCounter } from './costs.ts';
-import { writeEarlierModel } from './earlier-model.ts';
 import type { Journal } from './journal.ts';
 import type { OpenedRun } from './open-run.ts';
 
@@ -64,17 +65,18 @@ export async function runUntilEnded(
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide } = parts;
   let isOver = false;
   const concluded = async (ending: Ending): Promise<Summary> => {
-    const confirm = confirmingModel(
+    const kept = await chooseResult(
       server,
-      (best) => measureCandidate(opened, best, parts.say, skipScoring),
-      parts.say,
+      opened.prepared,
+      parts.bestModel,
+      () => readResult(aggregation),
+      (model) => measureCandidate(opened, model, parts.say, skipScoring),
     );
-    const kept = await parts.bestModel.result(opened.prepared, server.state, confirm);
     await store.flush();
     const summary = await conclude(
       opened,
       server,
-      kept ?? (await readResult(aggregation)),
+      kept,
       ending,
       costs,
       parts.say,
@@ -84,7 +86,7 @@ export async function runUntilEnded(
         await store.close();
       },
       skipScoring,
-      () => writeEarlierModel(opened, parts, server.state, kept, parts.say),
+      () => reportUndecided(opened, parts, server, kept, parts.say),
     );
     if (opened.prepared.job.data.private)
       await tryOptionalOutput('the list of sites that may download the result', parts.say, () =>

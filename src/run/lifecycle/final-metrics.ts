@@ -5,7 +5,7 @@ import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
 import { metricsOfTotals } from '../../model-metrics/metrics.ts';
-import { holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
+import { hasReferenceSet, holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
 import { MIN_REPORTED_EXAMPLES } from '../../protocol/site-metrics.ts';
 import type { Summary } from '../../report/summary.ts';
 import { ThreadClient } from '../../util/threads.ts';
@@ -21,7 +21,7 @@ const MAX_INLINE_BYTES = 2 ** 18;
 
 /**
  * The metrics of the saved table or image model, or why a federation has none. The host measures them on its own
- * held-out data. In a federation they are the totals that the sites reported in the final validation.
+ * held-out data. Without any, a federation has the totals that the sites reported in the final validation.
  */
 export async function finalMetrics(
   prepared: PreparedRun,
@@ -32,7 +32,7 @@ export async function finalMetrics(
   if (request === undefined) return {};
   const { job, model, preparation } = request;
   const labels = outputLabelsOf(preparation);
-  if (holdsOutOwn(job)) {
+  if (holdsOutOwn(job) && !hasReferenceSet(job)) {
     const isCurrent = siteTotals?.merges === merges && validated === undefined;
     if (isCurrent && siteTotals.sites.reported > 0)
       return {
@@ -57,13 +57,17 @@ export async function finalMetrics(
   return metrics === undefined ? {} : { metrics };
 }
 
-/** The host's own validation of the saved table or image model. @throws Error if it cannot measure */
-export async function finalLoss(prepared: PreparedRun, { parameters }: KeptModel): Promise<HeldOutLoss> {
+/**
+ * The host's own validation of a table or image model; undefined if its outputs are not finite.
+ * @throws Error if the host cannot run the model
+ */
+export async function hostLoss(
+  prepared: PreparedRun,
+  parameters: KeptModel['parameters'],
+): Promise<HeldOutLoss | undefined> {
   const request = requestOf(prepared, parameters);
   if (onnxRuntimeError() !== undefined) throw new Error('this host cannot run the model');
-  const measured = request && (await measure('heldOutLoss', request, prepared));
-  if (measured === undefined) throw new Error('the model has no finite output on held-out data');
-  return measured;
+  return request && measure('heldOutLoss', request, prepared);
 }
 
 type ModelRequest = Omit<MetricsRequest, 'files'>;

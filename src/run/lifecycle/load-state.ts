@@ -6,7 +6,7 @@ import type { MergeWorkers } from '../../coordinator/aggregation/merge-worker.ts
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
-import { isRecovering, rolledBack } from '../../coordinator/core/faults/divergence.ts';
+import { isRecovering, rolledBack } from '../../coordinator/core/faults/index.ts';
 import { initialState } from '../../coordinator/core/lifecycle/phases.ts';
 import { type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { type Recovery, recover } from '../../coordinator/recovery.ts';

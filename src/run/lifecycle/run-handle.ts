@@ -49,6 +49,7 @@ import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
+import { measureReference } from '../faults/measured-loss.ts';
 import type { WorkerPool } from '../merge-workers/pool.ts';
 import { offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
@@ -240,7 +241,7 @@ async function openParts(
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
   const bestModel = new BestModel(store, blobs, aggregation);
   // The previous process may have been killed between logging a validation and ranking its weights.
-  if (state.divergence?.best !== undefined) await bestModel.rankCandidate(state.divergence.best);
+  if (state.divergence !== undefined) await bestModel.rankCandidate(state.divergence);
   const { job, preparation, dataFolder } = prepared;
   const shards =
     job.data.private || rl !== undefined || preparation.kind === 'external'
@@ -297,6 +298,7 @@ async function openParts(
       store,
       blobs,
       bestModel,
+      validateOnHost: () => measureReference(prepared, aggregation),
       recover: () => restorePoints.recover(server.state, () => initialParameters(prepared)),
       keepCheckpoints: prepared.job.checkpoints.keep,
       hostKey: identity.publicKey,

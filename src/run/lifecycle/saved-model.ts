@@ -50,8 +50,7 @@ export async function chooseSavedModel(
   const after = validationWith(loss);
   const outdated = after === undefined || kept.validated !== undefined ? undefined : whyOutdated(prepared, state);
   if (model === null || !isLanguage(model) || model.lora === undefined) {
-    const stale = outdated && `The final loss was measured ${outdated}, and may differ from that of the saved model.`;
-    const notice = [stale, rejectionNotice(state)].filter(Boolean).join(' ');
+    const notice = outdated && `The final loss was measured ${outdated}, and may differ from that of the saved model.`;
     return { base: ORIGINAL_BASE, describe: (summary) => ({ ...summary, ...(notice && { lossNotice: notice }) }) };
   }
   if (job.rl !== undefined) {
@@ -86,18 +85,11 @@ export async function chooseSavedModel(
       base: async () => (mayMeasure ? host.measure(undefined, ORIGINAL_BASE) : undefined),
     },
   ).finally(() => host.close());
-  const isOwn = choice.after === undefined;
-  const notice = [lossNoticeOf(choice, refusal ?? host.failure), isOwn && rejectionNotice(state)]
-    .filter(Boolean)
-    .join(' ');
+  const notice = lossNoticeOf(choice, refusal ?? host.failure);
   return { base: choice.base, describe: (summary) => withChoice(summary, choice, notice) };
 }
 
 const RL_NOTICE = 'Islands may have measured the reward on a quantized base. The saved model has the original base.';
-
-const rejectionNotice = ({ divergence }: RunState): string | undefined =>
-  divergence?.unconfirmed &&
-  'The last validation is not reported, because one island measured it alone and the result is implausible.';
 
 /** How the last validated weights differ from the run's last ones. */
 function whyOutdated({ job }: PreparedRun, { lastLossMerges, merges, settled }: RunState): string | undefined {

@@ -106,7 +106,7 @@ export function summarize(
     ...(job.data.private ? { privateData: true } : {}),
     trainingLoss: meanLoss(islands),
     ...(model === null ? { external: { unit: unitOf(job) } } : {}),
-    lowestLoss: lowestOf(validation.filter(([step]) => !isRefutedStep(state, step))),
+    lowestLoss: lowestOf(validation.filter(([step]) => step >= firstComparableStep(state))),
     ...(job.dpo === undefined ? {} : { dpo: job.dpo }),
     perplexity:
       language === null || job.dpo !== undefined ? null : { before: perplexity(before), after: perplexity(after) },
@@ -153,8 +153,9 @@ export function hardwareOf(machines: readonly Machine[]): string {
   return [...counts].map(([label, n]) => `${n} × ${label}`).join(', ');
 }
 
-const isRefutedStep = ({ divergence }: RunState, step: number): boolean =>
-  divergence?.refuted?.some(({ fromStep, toStep }) => fromStep <= step && step <= toStep) === true;
+/** The losses of different islands cannot be compared, but their votes have preferred the baseline to all earlier models. */
+const firstComparableStep = (state: RunState): number =>
+  state.lastValidation !== undefined && state.islands.all.size > 1 ? (state.divergence?.best?.runStep ?? 0) : 0;
 
 type Lowest = NonNullable<Summary['lowestLoss']> | null;
 

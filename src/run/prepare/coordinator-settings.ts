@@ -2,12 +2,12 @@ import { whyOff } from '../../combinations/lookup.ts';
 import { elasticFineTuneOf, isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
-import { learningRateAt } from '../../island/core/layout.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import {
   assignsWork,
   handsOver,
+  hasReferenceSet,
   hasValidationData,
   holdsOutOwn,
   sendsMetrics,
@@ -67,6 +67,7 @@ export function settingsOf(
       everyMerges: validationIntervalOf(job, heldOut),
       parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
+      ...(hasReferenceSet(job) && { hasReference: true }),
       ...(epochSteps !== undefined && isFineTune(job) && { epochSteps }),
       ...(model !== null && !isLanguage(model) && sendsMetrics(job)
         ? { metrics: { task: isRegression(model) ? 'regression' : 'classification', width: model.outputs } }
@@ -83,7 +84,6 @@ export function settingsOf(
         expectsOthers: job.publish?.page !== undefined,
         hasOwnValidation: kind.name === 'external',
         refusesLocalData: refusesLocalData(job),
-        ...(kind.name === 'built-in' && { rateDecay: rateDecayOf(job) }),
       },
     }),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
@@ -109,15 +109,6 @@ export function settingsOf(
     ...(mayLimitIslands(job) ? { limitsIslands: true } : {}),
   };
 }
-
-const RATE_DECAY_PARTS = 50;
-
-/** The warm-up counts as the maximum. */
-const rateDecayOf = (job: Job): readonly number[] =>
-  Array.from({ length: RATE_DECAY_PARTS }, (_, part) => {
-    const step = Math.max(1, job.inner.warmUpSteps, Math.floor((part * job.stop.steps) / RATE_DECAY_PARTS));
-    return learningRateAt(job, step) / job.inner.rate;
-  });
 
 const isScheduleMeasured = (job: Job): boolean =>
   job.outer.schedule === 'measured' && whyOff('measured-schedule', job) === undefined;

@@ -1,5 +1,5 @@
 import type { Run } from '../../api-schemas/runs.ts';
-import { suspensionsOf } from '../../coordinator/core/faults/suspension.ts';
+import { suspensionsOf } from '../../coordinator/core/faults/index.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 
 /** A machine that retries under new names all night would otherwise fill the page. */

@@ -1,8 +1,8 @@
 import type { Effect, Event, RunRecord } from '../../coordinator/core/events.ts';
+import { maxUpdateNorm } from '../../coordinator/core/faults/index.ts';
 import { initialState } from '../../coordinator/core/lifecycle/phases.ts';
 import { canUpload, islandOf } from '../../coordinator/core/membership/roster.ts';
 import { shardOf } from '../../coordinator/core/membership/shards.ts';
-import { maxUpdateNorm } from '../../coordinator/core/merge/claims.ts';
 import { deadlineMs } from '../../coordinator/core/merge/merging.ts';
 import { timedOutPulls } from '../../coordinator/core/merge/pull.ts';
 import { deliveryOver, mergeBytesOf } from '../../coordinator/core/schedule/download-time.ts';

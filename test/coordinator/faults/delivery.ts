@@ -1,11 +1,18 @@
+import { existsSync, readFileSync } from 'node:fs';
+import path from 'node:path';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import type { Summary } from '../../../src/report/summary.ts';
 import type { KeptModel } from '../../../src/run/checkpoints/best-model.ts';
-import { confirmingModel, withConfirmedLoss } from '../../../src/run/lifecycle/confirmed-loss.ts';
-import { writeEarlierModel } from '../../../src/run/lifecycle/earlier-model.ts';
-import { type Example, evaluate } from './network.ts';
+import { chooseResult } from '../../../src/run/faults/choose-result.ts';
+import { reportUndecided } from '../../../src/run/faults/earlier-model.ts';
+import { withMeasuredLoss } from '../../../src/run/faults/measured-loss.ts';
+import { type Example, evaluate, PARAMETERS } from './network.ts';
 import type { SimulatedSetup } from './run-files.ts';
 import { type SimulatedHost, weightsOf } from './simulated-host.ts';
+
+/** The file has one float32 tensor, which follows its header. */
+const weightsIn = (file: string): Float32Array =>
+  new Float32Array(new Uint8Array(readFileSync(file).subarray(-4 * PARAMETERS)).buffer);
 
 /**
  * The model, loss and warnings with which the product ends a run.
@@ -19,14 +26,24 @@ export async function deliver(
 ) {
   const measure = async ({ parameters }: KeptModel) => {
     if (heldOut === undefined) throw new Error('the host has no validation data');
-    return { loss: evaluate(weightsOf(parameters), heldOut).loss };
+    const { loss } = evaluate(weightsOf(parameters), heldOut);
+    if (!Number.isFinite(loss)) throw new Error('the model has no finite output');
+    return { loss };
   };
-  const [run, say] = [{ settings, state }, () => {}];
-  const earlier = await host.bestModel.result(prepared, state, confirmingModel(run, measure, say));
-  const kept = earlier ?? { parameters: new Map([['weights', host.weights()]]) };
-  const validationLoss = { before: state.firstLoss, after: earlier?.validated?.loss ?? state.lastLoss };
+  const run = { settings, state };
+  const readLast = async () => new Map([['weights', host.weights()]]);
+  const kept = await chooseResult(run, prepared, host.bestModel, readLast, measure);
+  const validationLoss = { before: state.firstLoss, after: kept.validated?.loss ?? state.lastLoss };
   const given = { validationLoss, perplexity: null, accuracy: null, islandDetails: [] } as unknown as Summary;
-  const summary = await withConfirmedLoss(given, run, kept, () => measure(kept));
-  const warning = await writeEarlierModel({ prepared, folder: host.folder }, host, state, earlier, say);
-  return { weights: weightsOf(kept.parameters), isEarlier: earlier !== undefined, summary, warning };
+  const summary = await withMeasuredLoss(given, run, kept, () => measure(kept));
+  const { sitesWarning: warning } = await reportUndecided({ prepared, folder: host.folder }, host, run, kept, () => {});
+  const file = path.join(host.folder, 'earlier-model', 'model.safetensors');
+  const earlierModel = existsSync(file) ? weightsIn(file) : undefined;
+  return {
+    weights: weightsOf(kept.parameters),
+    isEarlier: kept.validated !== undefined,
+    summary,
+    warning,
+    earlierModel,
+  };
 }

@@ -43,7 +43,10 @@ function textOf({ kind, isOwnLoop, islands, keys = {} }: RunFile): string {
   const sections: Record<string, object> = {
     model: isOwnLoop ? { architecture: 'external', unit: 'examples' } : { hidden: [HIDDEN] },
     ...(isOwnLoop ? {} : { data: table }),
-    outer: { innerSteps: INNER_STEPS, upCodec: 'f32', downCodec: 'f32', ...(isFederated && { strategy: 'fedavg' }) },
+    outer: {
+      innerSteps: INNER_STEPS,
+      ...(isFederated ? { strategy: 'fedavg' } : { upCodec: 'f32', downCodec: 'f32' }),
+    },
     stop: isOwnLoop || isFederated ? { steps: STEPS } : { totalSteps: STEPS * islands },
     ...(kind === 'public' && { publish: { page: {} } }),
   };

@@ -34,9 +34,13 @@ export const weightsOf = (parameters: ParameterArrays): Float32Array => paramete
 export async function openHost({ settings, prepared }: SimulatedSetup, record: (record: RunRecord) => void) {
   const { fragments } = prepared;
   const initial = () => initialParameters(prepared);
-  const merger = new Aggregation(fragments, settings.outer, {
-    parameters: new Map([['weights', weightsOf(initial())]]),
-  });
+  const merger = new Aggregation(
+    fragments,
+    { ...settings.outer, secureAggregation: undefined },
+    {
+      parameters: new Map([['weights', weightsOf(initial())]]),
+    },
+  );
   const aggregation = {
     fragments,
     steps: async () => [merger.version(0)],

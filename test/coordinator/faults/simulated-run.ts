@@ -1,8 +1,7 @@
 import type { Effect, Event, RunRecord } from '../../../src/coordinator/core/events.ts';
-import { Directions } from '../../../src/coordinator/core/faults/directions.ts';
+import { maxUpdateNorm } from '../../../src/coordinator/core/faults/index.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
-import { maxUpdateNorm } from '../../../src/coordinator/core/merge/claims.ts';
 import { stepsUntilDue } from '../../../src/coordinator/core/schedule/schedule.ts';
 import { isOver, type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
@@ -64,11 +63,11 @@ export async function simulate(fleet: Fleet, options: SimulationOptions = {}) {
     await options.onSecond?.(run);
     await run.tick();
   }
-  const { weights, ...delivered } = await deliver(setup, host, run.state, fleet.heldOut).finally(() => host.close());
-  const { state, refusals, answers } = run;
+  const delivered = await deliver(setup, host, run.state, fleet.heldOut).finally(() => host.close());
+  const { state, refusals, answers, second } = run;
   return {
-    ...{ ...delivered, state, settings: setup.settings, records, refusals, answers },
-    testLoss: evaluate(weights, fleet.test).loss,
+    ...{ ...delivered, state, settings: setup.settings, records, refusals, answers, second },
+    testLoss: evaluate(delivered.weights, fleet.test).loss,
     /** Every island that was ever suspended. */
     suspended: records.flatMap((record) => (record.kind === 'suspension' ? [record.island] : [])),
   };
@@ -87,13 +86,15 @@ export class SimulatedRun {
   readonly answers: { island: string; part: number; loss: number; second: number }[] = [];
   state: RunState;
   second = 0;
+  /** Replaces the outer learning rate. */
+  outerRate: number | undefined;
   readonly #fleet: Fleet;
   readonly #setup: SimulatedSetup;
   readonly #settings: RunSettings;
   readonly #host: SimulatedHost;
   readonly #isUnguarded: boolean;
+  readonly #hostEvents: Event[] = [];
   readonly #processes: readonly Process[];
-  readonly #directions = new Directions();
 
   constructor(
     fleet: Fleet,
@@ -130,7 +131,7 @@ export class SimulatedRun {
     const { state, effects } = transition(this.#settings, this.state, event, 1_000 * this.second);
     this.state = state;
     for (const effect of effects) await this.#perform(effect);
-    if (!effects.some(({ kind }) => kind === 'recover')) return;
+    if (!effects.some(({ kind }) => kind === 'recover')) return this.take(this.#hostEvents.shift());
     const returned = await this.#host.rollBack(this.state);
     if (returned === undefined) return this.take({ kind: 'recovery-impossible' });
     this.state = returned;
@@ -174,7 +175,9 @@ export class SimulatedRun {
       const { invitation = { id: 'open', uses: 1_000 } } = volunteer;
       const evaluates = volunteer.heldOut !== undefined && volunteer.fault?.evaluates !== false;
       const follows = this.#settings.work && 'ranges';
-      return this.take({ kind: 'joined', island, key: `key of ${island}`, invitation, evaluates, holds, follows });
+      const masking = this.#settings.outer.secureAggregation && { masking: island, signature: '' };
+      const key = `key of ${island}`;
+      return this.take({ kind: 'joined', island, key, invitation, evaluates, holds, follows, masking });
     }
     if (stage === 'training') return this.#train(process);
     if (stage !== 'loading') return;
@@ -245,15 +248,23 @@ export class SimulatedRun {
         return;
       }
       case 'merge':
-        merger.merge(0, effect.weights, effect.waiting, effect.rates);
+        merger.merge(0, effect.weights, effect.waiting, this.outerRate ? { rate: this.outerRate } : effect.rates);
         for (const island of effect.receivers) this.#reset(this.#processOf(island));
         return;
+      case 'unmask':
+        // The simulation does not mask, so the sum is merged from the plain updates.
+        return void this.#hostEvents.push({ kind: 'unmasked', fragment: 0, session: effect.sum.session, masks: true });
       case 'settle':
         return merger.settle();
       case 'save-candidate':
         return bestModel.saveCandidate(effect.merges, effect.progress);
       case 'rank-candidate':
-        return bestModel.rankCandidate(effect.model);
+        return bestModel.rankCandidate(effect);
+      case 'validate-on-host': {
+        const { loss, correct, tokens } = evaluate(this.#host.weights(), this.#fleet.heldOut!);
+        const result = { loss: Number.isFinite(loss) ? loss : null, accuracy: correct / tokens };
+        return void this.#hostEvents.push({ ...effect, ...result, kind: 'host-validated' });
+      }
       case 'record':
         if (effect.record.kind !== 'progress') this.records.push({ ...effect.record, second: this.second });
         return;
@@ -314,9 +325,7 @@ export class SimulatedRun {
     const encoded = { form: 'update', codec: 'f32', payload: new Uint8Array(update.buffer) } as const;
     const { length, kept } = this.#host.merger.contribute(0, island, encoded, this.#isUnguarded ? Infinity : limit);
     if (!kept) return { kind: 'left-out', ...about, length, reason: 'its norm is above the limit' };
-    const seen = this.#isUnguarded
-      ? { length: 1 }
-      : { length, cosines: this.#directions.compare(0, version, island, update) };
+    const seen = this.#isUnguarded ? { length: 1 } : { length };
     return { kind: 'contributed', ...about, version, tokens: BATCH * steps, ...seen };
   }
 }

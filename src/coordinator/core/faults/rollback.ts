@@ -26,6 +26,7 @@ const PROGRESS = [
   'lastSourceLosses',
   'lastAccuracy',
   'lastLossMerges',
+  'lastValidation',
 ] as const satisfies readonly (keyof RunState)[];
 
 /** The part of a run's state that a restore point saves. */
@@ -48,7 +49,6 @@ export function returnedTo(
   const skipped = outer.maxStaleness + 1;
   const skippedMerges = skipped * state.fragments.length;
   const merges = state.merges + skippedMerges;
-  const { refuted, first = refuted ? undefined : point.divergence?.first } = state.divergence ?? {};
   const returned: RunState = {
     ...state,
     ...trainingProgressOf(point),
@@ -63,7 +63,7 @@ export function returnedTo(
     // Undone training counts toward `stop.minutes`.
     trainedMs: Math.max(state.trainedMs, state.mergedAtMs),
     trainingSinceMs: null,
-    divergence: { first, best: point.divergence?.best ?? first, ...(refuted && { refuted }) },
+    divergence: { best: point.divergence?.best },
     ...(state.schedule && { schedule: scheduleAt(point.schedule, state.schedule) }),
     handOver: state.handOver && {
       ...NO_HAND_OVERS,
@@ -98,10 +98,9 @@ function scheduleAt(saved: MeasuredSchedule | undefined, now: MeasuredSchedule):
   return { ...now, plan, validation, checkpoint, islands: mapFrom(islands) };
 }
 
-/** Whether the model of this merge count is the one that the last rollback has restored. */
-export const isRestored = (state: RunState, merges = state.merges): boolean =>
-  state.rollbacks?.at(-1)?.merges === merges;
-
 /** Whether a rollback has discarded the model that the run had after this many merges. */
 export const isDiscarded = ({ rollbacks = [] }: RunState, merges: number): boolean =>
   rollbacks.some((rollback) => rollback.keptMerges < merges && merges < rollback.merges);
+
+/** Whether nothing has been merged since the last rollback. */
+export const isRestored = ({ rollbacks, merges }: RunState): boolean => rollbacks?.at(-1)?.merges === merges;

@@ -1,75 +1,14 @@
-import { reportedLoss } from '../../../protocol/messages.ts';
-import { countOf, islandOf } from '../membership/roster.ts';
+import { allIslands, countOf, islandOf } from '../membership/roster.ts';
 import { emptyMap, entriesOf, entryOf, has, withEntry, withoutEntry } from '../persistent-map.ts';
-import { type Island, type RunSettings, type RunState, runStepOf } from '../state.ts';
+import { type Island, type RunState, runStepOf } from '../state.ts';
 import type { Transition } from '../transition.ts';
-import type { Conduct, Suspension } from './conduct-state.ts';
-import type { DivergenceWatch } from './divergence-state.ts';
+import { conductOf, watchOf } from './conduct.ts';
+import type { Suspension } from './state.ts';
 
-/**
- * The rule for faults in an open run: whatever one island does, the worst outcome is that it is suspended and its
- * updates are undone. A suspended island cannot join until the owner readmits it.
- *
- * - `screening.ts` leaves out an update that is far from the others.
- * - `validation-check.ts` keeps a false validation from counting.
- * - `site-losses.ts` compares each site that validates on its own data with its earlier results.
- * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
- * - `probation.ts` and `setbacks.ts` keep a machine that returns under new names from undoing the run's progress.
- * - `final-model.ts` keeps smaller damage out of the run's result.
- *
- * Islands that one command has started share their machine and settings. Their run is not open, and every fault is the
- * run's. The same holds for a run's only island.
- */
+/** A suspended island cannot join until the owner readmits it. Later islands on its invitation are on probation. */
 
-/** Faults after which an island is suspended, if none of them is conclusive alone. */
-const MAX_STRIKES = 3;
 /** An invitation for more islands is shared among unrelated volunteers, who must not be locked out by the first of them. */
 const MAX_PERSONAL_USES = 10;
-
-export const watchOf = ({ state }: Transition): DivergenceWatch => state.divergence ?? {};
-export const changeWatch = (tx: Transition, to: DivergenceWatch): void =>
-  tx.update({ divergence: { ...watchOf(tx), ...to } });
-
-/** An island that has trained before the run kept records counts as proven. */
-export const conductOf = ({ conduct, merged }: Island): Conduct =>
-  conduct ?? { joinIndex: 0, isProven: merged.some((round) => round > 0) };
-export const changeConduct = (tx: Transition, name: string, to: Partial<Conduct>): void =>
-  tx.island(name, { conduct: { ...conductOf(tx.islandOf(name)), ...to } });
-
-export const isProven = (tx: Transition, name: string): boolean => conductOf(tx.islandOf(name)).isProven === true;
-
-/**
- * Whether an island may be an earlier one under a new name: it has the same key, or joined on the same invitation after
- * that island had left.
- * @param faultIndex the number of islands at that island's fault, after which its connection may have been a dead one
- */
-export function mayBeRenamed(island: Island, earlier: Island, faultIndex = Number.POSITIVE_INFINITY): boolean {
-  const { leaveIndex = faultIndex } = conductOf(earlier);
-  const isLater = conductOf(island).joinIndex >= Math.min(leaveIndex, faultIndex);
-  return island.key === earlier.key || (island.invitation === earlier.invitation && isLater);
-}
-
-/** The loss of the island's latest training step; undefined if it reports none that can be compared by its ratio. */
-export function trainingLossOf({ progress, role }: Island): number | undefined {
-  // The policy loss of reinforcement learning varies around zero, and says nothing about the model.
-  if (role !== undefined) return undefined;
-  const loss = progress && reportedLoss(progress);
-  return loss !== null && loss > 0 ? loss : undefined;
-}
-
-/** Whether a fault can be an island's rather than the run's. */
-export const blamesIslands = ({
-  settings: { open, expectedIslands },
-  state,
-}: Pick<Transition, 'settings' | 'state'>): boolean =>
-  open !== undefined && (open.expectsOthers || expectedIslands > 1 || state.islands.all.size > 1);
-
-/** Whether the host sees only sums of updates. */
-export const hidesUpdates = ({ outer }: RunSettings): boolean =>
-  (outer.secureAggregation ?? outer.differentialPrivacy) !== undefined;
-
-/** Whether the run waits for its owner, after a divergence whose cause a secure sum hides. */
-export const isHalted = (tx: Transition): boolean => watchOf(tx).halt !== undefined;
 
 type Suspended = Pick<RunState, 'suspended'>;
 
@@ -81,22 +20,18 @@ export const suspensionsOf = ({ suspended = emptyMap }: Suspended): readonly (re
   entriesOf(suspended);
 
 /** `dismissSuspended` in `membership.ts` then disconnects the island. */
-export function suspend(tx: Transition, island: string, cause: Suspension['cause'], reason: string): void {
+export function suspend(tx: Transition, island: string, reason: string): void {
   const { suspended = emptyMap, merges, islands } = tx.state;
   if (has(suspended, island)) return;
   const { key, invitation } = tx.islandOf(island);
-  const when = { runStep: runStepOf(tx.state), merges, joinedIslands: islands.all.size };
+  const runStep = runStepOf(tx.state);
+  // The probation is as long as the undone training, and that again for each earlier fault on the invitation.
+  const faults = 1 + suspensionsOf(tx.state).filter(([, each]) => each.invitation === invitation).length;
+  const probationStep = runStep + faults * (runStep - (watchOf(tx).best?.runStep ?? 0));
   const wasAlone = islands.training.size === (has(islands.training, island) ? 1 : 0);
-  tx.update({ suspended: withEntry(suspended, island, { key, invitation, cause, reason, ...when, wasAlone }) });
+  const when = { runStep, merges, joinedIslands: islands.all.size, wasAlone, probationStep };
+  tx.update({ suspended: withEntry(suspended, island, { key, invitation, reason, ...when }) });
   tx.record({ kind: 'suspension', island, reason });
-}
-
-/** Counts a fault, and suspends the island if it has had too many. */
-export function strike(tx: Transition, name: string, cause: Suspension['cause'], reason: string): void {
-  if (!blamesIslands(tx)) return;
-  const strikes = (conductOf(tx.islandOf(name)).strikes ?? 0) + 1;
-  changeConduct(tx, name, { strikes });
-  if (strikes >= MAX_STRIKES) suspend(tx, name, cause, reason);
 }
 
 /** Lifts an island's suspension, if it has one. */
@@ -104,9 +39,17 @@ export function readmit(tx: Transition, island: string, reason: string): void {
   const { suspended = emptyMap } = tx.state;
   if (!has(suspended, island)) return;
   tx.update({ suspended: withoutEntry(suspended, island) });
-  changeConduct(tx, island, { strikes: 0, results: undefined });
   tx.record({ kind: 'readmission', island, reason });
 }
+
+/** A faulty machine can return on a shared invitation with a new name and key, but it is younger than its fault. */
+export const isOnProbation = ({ state }: Transition, island: Island): boolean =>
+  suspensionsOf(state).some(
+    ([, { invitation, joinedIslands, probationStep = 0 }]) =>
+      invitation === island.invitation &&
+      conductOf(island).joinIndex >= joinedIslands &&
+      runStepOf(state) < probationStep,
+  );
 
 /** The uses of an invitation that are taken. A machine that keeps returning must not use up a shared one. */
 export function usesTaken(
@@ -114,8 +57,10 @@ export function usesTaken(
   { id, uses }: { readonly id: string; readonly uses: number },
 ): number {
   const taken = countOf(state.islands.byInvitation, id);
-  if (uses <= MAX_PERSONAL_USES) return taken;
-  return taken - suspensionsOf(state).filter(([, each]) => each.invitation === id).length;
+  if (uses <= MAX_PERSONAL_USES || taken < uses) return taken;
+  const isFaulty = ({ name, status, conduct }: Island): boolean =>
+    suspensionOf(state, name) !== undefined || (status === 'gone' && conduct?.hasFailed === true);
+  return taken - allIslands(state.islands).filter((island) => island.invitation === id && isFaulty(island)).length;
 }
 
 /**

@@ -1,11 +1,6 @@
 import { countFragments, isMomentum } from '../../../outer/shared-momentum.ts';
 import { restoredReason } from '../../../protocol/released-sentences.ts';
-import { isUnconfirmed } from '../faults/confirmation.ts';
-import { describeDivergence, undoFaultyUpdates } from '../faults/divergence.ts';
-import { awaitsValidation, canValidate, hasWitness } from '../faults/final-model.ts';
-import { isRestored } from '../faults/rollback.ts';
-import { recoverFromSpike } from '../faults/spike-recovery.ts';
-import { blamesIslands, isHalted } from '../faults/suspension.ts';
+import { blamesIslands, describeDivergence, isHalted, isRestored, recoverFromSpike } from '../faults/index.ts';
 import { joinOpenPulls, waitsWithoutIslands } from '../membership/absence.ts';
 import { connectedIslands, dismissSuspended } from '../membership/membership.ts';
 import { markNewcomer } from '../membership/newcomers.ts';
@@ -19,14 +14,8 @@ import { emptyMap, has, keysOf } from '../persistent-map.ts';
 import { countTraining, firstDue, trainingIslands } from '../schedule/schedule.ts';
 import { isOver, type Phase, type RunSettings, type RunState, runStepOf } from '../state.ts';
 import { NEVER_MS, type Transition } from '../transition.ts';
-import {
-  advanceEvaluation,
-  beginEvaluation,
-  overtakeEvaluation,
-  validateOnTakeover,
-  wakeEvaluation,
-} from '../validation/evaluation.ts';
-import { backUpEvaluators } from '../validation/evaluation-requests.ts';
+import { advanceEvaluation, beginEvaluation, overtakeEvaluation, wakeEvaluation } from '../validation/evaluation.ts';
+import { askArrivals, backUpEvaluators } from '../validation/evaluation-requests.ts';
 import { newWork } from '../work/work-ledger.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
@@ -146,7 +135,6 @@ export function advance(tx: Transition): void {
   for (const feature of tx.features) feature.beforeAdvance?.(tx);
   advanceEvaluation(tx);
   dismissSuspended(tx);
-  undoFaultyUpdates(tx);
   if (tx.state.divergence?.isFatal === true) {
     if (tx.state.verification === undefined) return answerDivergence(tx);
     // False work may be the cause, which a rollback would undo.
@@ -164,7 +152,6 @@ export function advance(tx: Transition): void {
     case 'paused': {
       if (isHalted(tx)) break;
       checkQuorum(tx);
-      validateOnTakeover(tx);
       if (advanceFragments(tx)) afterMerge(tx);
       const why = whyComplete(tx);
       if (why !== null && !tx.features.some((feature) => feature.delaysEnd?.(tx))) {
@@ -178,9 +165,7 @@ export function advance(tx: Transition): void {
       if (tx.state.verification === 'running') break;
       checkQuorum(tx);
       if (isUnsettled(tx)) settle(tx);
-      else if (tx.state.evaluation !== null || isStopping(tx)) break;
-      else if (!awaitsValidation(tx)) conclude(tx);
-      else if (hasWitness(tx)) beginEvaluation(tx, 'after');
+      else if (tx.state.evaluation === null && !isStopping(tx)) conclude(tx);
       break;
     default:
       break;
@@ -188,6 +173,7 @@ export function advance(tx: Transition): void {
   if (tx.state.stopRequested && !isOver(tx.state.phase)) interrupt(tx);
   finishCheckpoint(tx);
   for (const feature of tx.features) feature.afterAdvance?.(tx);
+  askArrivals(tx);
 }
 
 /** A suspended island must hear its reason before the rollback disconnects it. */
@@ -222,12 +208,7 @@ function gather(tx: Transition): void {
   if (isLacking && isStillWaiting(tx.settings, tx.state, waited)) return;
   if (ready === 0 && waitsWithoutIslands(tx.settings, tx.state, tx.nowMs)) return;
   if (ready === 0) return fail(tx, `no island joined within ${tx.settings.gatherMs / 1000} s`);
-  // A rollback to the initial model may have discarded a false result for it.
-  const isInitial = tx.state.merges === 0 || (isRestored(tx.state) && blamesIslands(tx) && runStepOf(tx.state) === 0);
-  if (tx.state.firstLoss !== null || !isInitial || !hasValidation(tx)) return begin(tx);
-  // Without the initial loss, a public run could not tell that its first volunteer ruins the model.
-  const { refusesLocalData = false, hasOwnValidation = false } = tx.settings.open ?? {};
-  if (refusesLocalData && !hasOwnValidation && !trainingIslands(tx.state).some(canValidate)) return;
+  if (tx.state.firstLoss !== null || tx.state.merges > 0 || !hasValidation(tx)) return begin(tx);
   enterPhase(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
   beginEvaluation(tx, 'before');
 }
@@ -335,7 +316,7 @@ function describeResult(tx: Transition): string {
       ? 'all requested statistics are aggregated'
       : 'validation is off';
   if (lastLoss === null) return 'no island has validated the model';
-  const by = isUnconfirmed(tx.settings, tx.state) ? ', according to one island' : '';
+  const by = blamesIslands(tx) && tx.state.lastValidation?.evaluators.length === 1 ? ', according to one island' : '';
   return `validation loss ${lastLoss.toFixed(4)}${by}`;
 }
 

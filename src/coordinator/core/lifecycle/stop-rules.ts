@@ -1,11 +1,10 @@
 import type { OuterSettings } from '../../../outer/settings.ts';
 import { epsilonOf } from '../../../privacy/differential/accountant.ts';
 import { isEndless } from '../../../protocol/run-file/endless.ts';
-import { mayStopRun } from '../faults/confirmation.ts';
 import { countTraining } from '../schedule/schedule.ts';
 import type { PendingCheckpoint, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
-import { beginEvaluation } from '../validation/evaluation.ts';
+import { beginEvaluation, mayStopRun } from '../validation/evaluation.ts';
 
 /** Why the run is complete, or null. Only merged work counts, so that no round is cut short. */
 export function whyComplete(tx: Transition): string | null {

@@ -1,7 +1,7 @@
 import { isAsynchronous } from '../../../outer/round-properties.ts';
 import type { ExplainedStatus, Reason } from '../../../protocol/status.ts';
 import type { Event } from '../events.ts';
-import { isHalted } from '../faults/suspension.ts';
+import { isHalted } from '../faults/index.ts';
 import { startingAt } from '../merge/claims.ts';
 import { pullFor } from '../merge/pull.ts';
 import { has, keysOf, withEntry } from '../persistent-map.ts';

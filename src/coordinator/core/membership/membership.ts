@@ -2,9 +2,8 @@ import { sendsWhole } from '../../../outer/settings.ts';
 import type { Progress } from '../../../protocol/messages.ts';
 import type { Reason } from '../../../protocol/status.ts';
 import type { Event } from '../events.ts';
-import type { Conduct } from '../faults/conduct-state.ts';
-import { beginProbation } from '../faults/probation.ts';
-import { barringSuspension, changeConduct, changeWatch, conductOf, usesTaken, watchOf } from '../faults/suspension.ts';
+import { barringSuspension, changeConduct, conductOf, usesTaken } from '../faults/index.ts';
+import type { Conduct } from '../faults/state.ts';
 import { startingAt, UNKNOWN_PACE } from '../merge/claims.ts';
 import { forgetLate } from '../merge/late-updates.ts';
 import { emptyMap, entryOf, has, withEntry } from '../persistent-map.ts';
@@ -121,7 +120,6 @@ export function dismissSuspended(tx: Transition): void {
   for (const effect of [...tx.effects]) {
     if (effect.kind !== 'record' || effect.record.kind !== 'suspension') continue;
     const { island, reason } = effect.record;
-    beginProbation(tx, [island]);
     if (tx.islandOf(island).status === 'gone') continue;
     tx.send(island, { kind: 'refused', ...suspensionNotice(tx.settings.open?.name, island, reason) });
     leave(tx, island, 'suspended', 'suspended');
@@ -161,7 +159,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     key,
     invitation: isKnown(tx.state, name) ? known!.invitation : (invitation?.id ?? null),
     offences: known?.offences ?? 0,
-    ...(tx.settings.open && { conduct: conductAtJoin(tx, known, holds.length === 0) }),
+    ...((tx.settings.open ?? known?.conduct) && { conduct: conductAtJoin(tx, known) }),
     evaluates: evaluates ?? true,
     lapses: known?.lapses ?? 0,
     shard: known?.shard ?? takeShard(tx, name),
@@ -197,7 +195,6 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     ...(follows === undefined ? {} : { follows }),
   };
   tx.put(island);
-  if (holds.length === 0 && watchOf(tx).loneIsland === name) changeWatch(tx, { loneIsland: undefined });
   if (needsWork) assignWork(tx, [name]);
   // A request that was sent on the replaced connection may be lost.
   if (known !== undefined) releaseEvaluation(tx, name);
@@ -212,11 +209,8 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
   });
 }
 
-/** A new process may run other code, so its validation results are compared anew. */
-function conductAtJoin({ state }: Transition, known: Island | undefined, isNewProcess: boolean): Conduct {
-  if (known === undefined) return { joinIndex: state.islands.all.size };
-  return { ...conductOf(known), leaveIndex: undefined, ...(isNewProcess && { results: undefined }) };
-}
+const conductAtJoin = ({ state }: Transition, known: Island | undefined): Conduct =>
+  known === undefined ? { joinIndex: state.islands.all.size } : { ...conductOf(known), leaveIndex: undefined };
 
 function hasPendingUpdate({ fragments }: RunState, name: string): boolean {
   const { stage, late = emptyMap } = fragments[0]!;

@@ -1,4 +1,4 @@
-import { changeConduct, conductOf } from '../faults/suspension.ts';
+import { changeConduct, conductOf } from '../faults/index.ts';
 import { isRetryDue } from '../merge/pull.ts';
 import { has, keysOf } from '../persistent-map.ts';
 import { stepsUntilDue } from '../schedule/schedule.ts';

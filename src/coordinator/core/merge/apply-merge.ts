@@ -1,8 +1,7 @@
 import { overlapScaleOf } from '../../../outer/overlap-scale.ts';
 import { isMomentum } from '../../../outer/shared-momentum.ts';
-import { noteMerge } from '../faults/blame.ts';
-import { type NormSample, withNormSamples } from '../faults/norm-outliers.ts';
-import { isProven } from '../faults/suspension.ts';
+import { normsWith, noteMerge } from '../faults/index.ts';
+import type { NormSample } from '../faults/state.ts';
 import { spentEpsilon } from '../lifecycle/stop-rules.ts';
 import { isConnected } from '../membership/membership.ts';
 import { allIslands } from '../membership/roster.ts';
@@ -26,11 +25,6 @@ const voteOf = (island: Island, index: number, length: number, steps: number): N
   stepsPerMs: island.paces[index]!.stepsPerMs,
   claimedTokensPerS: claimedSpeedOf(island),
 });
-
-function withPeaks(earlier: readonly NormSample[], votes: readonly NormSample[]): readonly NormSample[] {
-  const peaks = new Map(earlier.map(({ island, peak }) => [island, peak]));
-  return votes.map((vote) => ({ ...vote, peak: Math.max(vote.length, peaks.get(vote.island) ?? 0) }));
-}
 
 const mergedRoundOf = (
   { merged, fellBehind }: Island,
@@ -56,16 +50,10 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const { outer } = tx.settings;
   const stateBefore = tx.state;
   const version = tx.state.fragments[index]!.version + 1;
-  const earlier = tx.state.fragments[index]!.lengths;
   const votes = contributions.flatMap(({ island, length, steps }) =>
     length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
   );
-  // The islands that came and went may all be one faulty machine, which must not set the bound.
-  const counts = ({ island }: NormSample): boolean => tx.islandOf(island).status !== 'gone' || isProven(tx, island);
-  const lengths =
-    tx.settings.open === undefined
-      ? withNormSamples(earlier, votes)
-      : withNormSamples(earlier.filter(counts), withPeaks(earlier, votes));
+  const lengths = normsWith(tx, index, votes);
   const contributors = new Set(contributions.map(({ island }) => island));
   settleLate(tx, index, contributors);
   for (const feature of tx.features) feature.beforeMerge?.(tx, index, asked, contributions);
@@ -128,7 +116,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     mergedTokens: tx.state.mergedTokens + (isMomentum(outer, index) ? 0 : tokens / outer.fragments),
     mergedAtMs: tx.trainedMs,
   });
-  if (!isMomentum(outer, index)) noteMerge(tx, contributions, earlier);
+  if (!isMomentum(outer, index)) noteMerge(tx, contributions);
   const rates = ratesOf(tx.settings, contributions, tx.state.schedule?.plan?.rounds);
   if (tx.state.work !== undefined) {
     assignNextRound(tx, stateBefore, contributions, receivers);

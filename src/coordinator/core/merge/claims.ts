@@ -1,6 +1,6 @@
 import { isAsynchronous } from '../../../outer/round-properties.ts';
 import { maxInnerSteps } from '../../../outer/settings.ts';
-import { type NormSample, normBoundFor } from '../faults/norm-outliers.ts';
+import type { NormSample } from '../faults/state.ts';
 import type { FragmentState, Pace, RunSettings } from '../state.ts';
 
 /**
@@ -89,16 +89,6 @@ export function cappedClaim(
     // Logs from earlier versions lack `tokensPerStep`, so their token claims have no per-step limit.
     tokens: Math.min(Math.floor(claimedTokens * share), steps * (tokensPerStep ?? Number.MAX_SAFE_INTEGER)),
   };
-}
-
-export function maxUpdateNorm(
-  settings: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
-  fragment: Pick<FragmentState, 'pace' | 'lengths'>,
-  pace: Pace,
-  claim: Claim,
-  nowMs: number,
-): number {
-  return normBoundFor(fragment.lengths, boundedClaim(settings, fragment, pace, claim, nowMs).steps);
 }
 
 /** Whether the claimed tokens fit into the claimed steps. An update that claims more is not merged. */

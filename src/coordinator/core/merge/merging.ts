@@ -1,5 +1,5 @@
 import { isAsynchronous } from '../../../outer/round-properties.ts';
-import { screenUpdates } from '../faults/screening.ts';
+import { markExcluded } from '../faults/index.ts';
 import { isMerging } from '../lifecycle/stop-rules.ts';
 import { markNewcomer, regularsAmong } from '../membership/newcomers.ts';
 import { canUpload } from '../membership/roster.ts';
@@ -24,8 +24,7 @@ import { withMergeWeights } from './weights.ts';
  * 1. Islands report that they have finished their inner steps (`due-reports.ts`).
  * 2. Once a quorum is due and the grace window has closed, {@link pull} requests their updates.
  * 3. The updates arrive (`updates.ts`), until all are in or the pull times out (`pull.ts`).
- * 4. `screening.ts` leaves out faulty ones, in an open run.
- * 5. {@link merge} weights them, and `apply-merge.ts` emits the `merge` effect that the server executes.
+ * 4. {@link merge} weights them, and `apply-merge.ts` emits the `merge` effect that the server executes.
  */
 
 /**
@@ -123,7 +122,7 @@ function endPull(tx: Transition, index: number, stage: Pulling): void {
   }
   const complete = { ...stage, arrived: withLate(tx.state.fragments[index]!, stage.arrived) };
   if (missing.length > 0) for (const feature of tx.features) feature.pullTimedOut?.(tx, index, complete, missing);
-  aggregateUpdates(tx, index, screenUpdates(tx, index, complete));
+  aggregateUpdates(tx, index, { ...complete, arrived: markExcluded(tx, complete.arrived) });
 }
 
 /** Merges the collected updates, unless a feature has to process them first. */

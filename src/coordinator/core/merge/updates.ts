@@ -1,9 +1,8 @@
 import { countBatches } from '../../../protocol/ranges.ts';
 import { explainedStatus } from '../../../protocol/status.ts';
 import type { Event } from '../events.ts';
-import { withNormSamples } from '../faults/norm-outliers.ts';
-import { strike, watchOf } from '../faults/suspension.ts';
-import { dismissSuspended, isConnected, leave } from '../membership/membership.ts';
+import { changeConduct, conductOf, normsWith } from '../faults/index.ts';
+import { isConnected, leave } from '../membership/membership.ts';
 import { notePunctualUpdate } from '../membership/newcomers.ts';
 import { canUpload } from '../membership/roster.ts';
 import { entryOf, has, withEntry, withoutEntry } from '../persistent-map.ts';
@@ -23,7 +22,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   // A butterfly offer only announces an update. This one answers an earlier request; the upload will follow.
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
-  const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay, cosines } = event;
+  const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
   const own = tx.islandOf(island);
   const { paces } = own;
   const pace = paces[event.fragment]!;
@@ -37,7 +36,6 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
     steps,
     tokens,
     length,
-    ...(cosines && { cosines }),
     ...(behind > 0 ? { behind } : {}),
     ...(isOffered ? { isOffered } : {}),
     ...(relay === undefined ? {} : { relay }),
@@ -75,7 +73,7 @@ function countedWork(tx: Transition, { name, paces, follows }: Island, index: nu
 
 /**
  * Handles an update that the server has not stored. The island reconnects and restarts from the current fragment. The
- * merge does not wait for it, but its norm still counts toward the median. A norm above the bound is a strike.
+ * merge does not wait for it, but its norm still counts toward the median.
  */
 export function handleRejectedUpdate(tx: Transition, event: Event & { readonly kind: 'left-out' }): void {
   const { island, fragment: index, round, steps, length, reason } = event;
@@ -86,15 +84,15 @@ export function handleRejectedUpdate(tx: Transition, event: Event & { readonly k
   if (fragment?.stage.kind !== 'pulling' || !has(fragment.stage.asked, island) || round <= merged[index]!) return;
   const { stage, lengths } = fragment;
   tx.fragment(index, {
-    lengths: length === undefined ? lengths : withNormSamples(lengths, [{ island, length, steps }]),
+    lengths: length === undefined ? lengths : normsWith(tx, index, [{ island, length, steps }]),
     stage: {
       ...stage,
       asked: withoutEntry(stage.asked, island),
       open: stage.open - (canUpload(tx.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
     },
   });
-  if (length !== undefined && watchOf(tx).high === undefined)
-    strike(tx, island, 'updates', `its update was left out, because ${reason}`);
+  const { skipped = 0 } = conductOf(tx.islandOf(island));
+  if (length !== undefined) changeConduct(tx, island, { skipped: skipped + 1 });
   discardRound(tx, island, index, round, reason);
 }
 
@@ -102,7 +100,6 @@ export function discardRound(tx: Transition, island: string, index: number, roun
   const { merged } = tx.islandOf(island);
   tx.island(island, { merged: merged.with(index, round) });
   tx.record({ kind: 'left-out', island, fragment: index, reason });
-  dismissSuspended(tx);
   if (!isConnected(tx.islandOf(island))) return;
   const what = `HELIO-4007: an update to fragment ${index} was left out: ${reason}.`;
   tx.send(island, { kind: 'standing', ...explainedStatus('joining', 'contribution-left-out', what) });

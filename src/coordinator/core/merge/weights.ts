@@ -8,14 +8,17 @@ import type { Transition } from '../transition.ts';
 /** The arrived updates with their merge weights, sorted by island name. */
 export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedUpdate>): readonly MergedUpdate[] {
   const { outer } = tx.settings;
-  const updates = entriesOf(arrived);
+  const updates = entriesOf(arrived).map(
+    ([island, { isExcluded, ...update }]) =>
+      [island, isExcluded ? { ...update, steps: 0, tokens: 0 } : update] as const,
+  );
   const counts = outer.weightByExamples
     ? boundedExamples(updates.map(([island]) => islandOf(tx.state.islands, island)?.examples))
     : undefined;
   // Assigned batches without a loss target must be merged too, or they would be assigned again forever.
   const tokensOf = ({ steps, tokens }: ArrivedUpdate): number =>
     tx.state.work !== undefined && steps > 0 ? Math.max(1, tokens) : tokens;
-  return updates.map(([island, { behind, isOffered: _, cosines: _cosines, ...contribution }], i) => ({
+  return updates.map(([island, { behind, isOffered: _, ...contribution }], i) => ({
     island,
     ...contribution,
     weight: weightInMerge(outer, {

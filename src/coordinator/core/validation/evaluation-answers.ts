@@ -12,12 +12,13 @@ import type { EvaluationPart, LimitedLoss, PartAnswer } from './evaluation-state
 /** Nats per token or example; no useful model has a higher loss. */
 export const MAX_LOSS = 1_000;
 /** Relative tolerance between two evaluations of one part, for different hardware and precision. */
-const TOLERANCE = 0.02;
-/** A part's loss is evaluated again if it is 1.25 times above or below the median, and clamped at a factor of 2. */
-const RECHECK_FACTOR = 1.25;
+export const TOLERANCE = 0.02;
+/** Losses that differ by this factor are far apart. A part that is so far from the median is evaluated again. */
+export const FAR_FACTOR = 1.25;
+/** An unconfirmed part's loss is clamped at this factor from the median. */
 const CLAMP_FACTOR = 2;
-/** Minimum number of islands for cross-checking. */
-const MIN_ISLANDS = 3;
+/** With fewer islands, a malicious one could be the median. */
+export const MIN_ISLANDS = 3;
 
 /** A part may be empty (loss 0 over 0 tokens), if few documents are held out or a prompt fills the context. */
 export const isPlausible = ({ lossSum, tokens, correct }: PartAnswer): boolean =>
@@ -41,7 +42,7 @@ export function acceptedAnswer({ answers }: EvaluationPart): PartAnswer {
 export const outliers = (part: EvaluationPart): readonly PartAnswer[] => {
   const accepted = acceptedAnswer(part);
   const isOut = (answer: PartAnswer): boolean =>
-    answer.tokens !== accepted.tokens || isApart(lossOf(answer), lossOf(accepted), RECHECK_FACTOR);
+    answer.tokens !== accepted.tokens || isApart(lossOf(answer), lossOf(accepted), FAR_FACTOR);
   return part.answers.length < MIN_ISLANDS ? [] : part.answers.filter(isOut);
 };
 
@@ -69,9 +70,9 @@ export function requestRechecks(
     const odd =
       (knownTokens[index] !== undefined && knownTokens[index] !== answer.tokens) ||
       (many &&
-        (isApart(lossOf(answer), loss, RECHECK_FACTOR) ||
+        (isApart(lossOf(answer), loss, FAR_FACTOR) ||
           isApart(answer.tokens, tokens, CLAMP_FACTOR) ||
-          Math.abs(accuracyOf(answer) - medianAccuracy) > RECHECK_FACTOR - 1));
+          Math.abs(accuracyOf(answer) - medianAccuracy) > FAR_FACTOR - 1));
     return odd ? { ...part, wanted: 2 } : part;
   });
 }
@@ -107,7 +108,7 @@ export function combineParts(parts: readonly EvaluationPart[], own = false): Val
   };
 }
 
-const isConfirmed = ({ answers }: EvaluationPart): boolean =>
+export const isConfirmed = ({ answers }: EvaluationPart): boolean =>
   answers.length >= 2 && answers.every((answer) => areAlike(answer, answers[0]!));
 
 /** Clamps outliers. A result within the bounds is returned as the same object. */

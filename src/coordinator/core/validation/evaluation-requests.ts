@@ -1,10 +1,8 @@
-import { canValidate } from '../faults/final-model.ts';
-import { mustWait } from '../faults/probation.ts';
-import { watchOf } from '../faults/suspension.ts';
+import { blamesIslands, changeConduct, hidesUpdates, scoreOf } from '../faults/index.ts';
 import { isPlanned, isUntried, markNewcomer } from '../membership/newcomers.ts';
 import { validationPanel } from '../membership/sampling.ts';
-import { trainingIslands } from '../schedule/schedule.ts';
-import type { Island } from '../state.ts';
+import { countTraining, trainingIslands } from '../schedule/schedule.ts';
+import { type Island, runStepOf } from '../state.ts';
 import type { Transition } from '../transition.ts';
 import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } from './evaluation-state.ts';
 import { requestExtender, requestOf } from './evaluation-timeouts.ts';
@@ -19,16 +17,10 @@ export const isLacking = ({ wanted, answers, asked }: EvaluationPart): boolean =
 export const setParts = (tx: Transition, parts: readonly EvaluationPart[]): void =>
   tx.update({ evaluation: { ...tx.state.evaluation!, parts } });
 
-/** The islands that can evaluate. Those that are untried, on probation or downloading a merge are the last choice. */
+/** The islands that can evaluate. Those that are untried or downloading a merge are the last choice. */
 export function evaluators(tx: Transition): readonly Island[] {
-  const all = trainingIslands(tx.state);
-  // A final validation that did not count is repeated without the islands that were contradicted.
-  const isRepeated = tx.state.phase === 'concluding' && watchOf(tx).unconfirmed !== undefined && all.some(canValidate);
-  const able = all.filter(isRepeated ? canValidate : ({ evaluates }) => evaluates);
-  // A result that lacks a second opinion needs every island.
-  const needsAll = tx.state.phase === 'concluding' || watchOf(tx).unconfirmed !== undefined;
-  const waits = needsAll ? () => false : mustWait(tx);
-  const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island) && !waits(island));
+  const able = trainingIslands(tx.state).filter(({ evaluates }) => evaluates);
+  const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island));
   return validationPanel(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
 
@@ -52,7 +44,7 @@ export function ask(tx: Transition, able: readonly Island[]): void {
       const first = part.answers.length + asked.length === 0;
       // Pick the island that cross-checks a validation result unpredictably, so that islands cannot collude.
       const turn = first ? 0 : Math.floor(tx.nowMs * 997 + index * 61);
-      const island = own ? free[asking++]?.name : pickEvaluator(able, known, load, turn);
+      const island = own ? free[asking++]?.name : pickEvaluator(able, known, load, turn, index);
       if (island === undefined) break;
       load.set(island, load.get(island)! + 1);
       const mine = [...(assigned.get(island) ?? []), index];
@@ -67,6 +59,33 @@ export function ask(tx: Transition, able: readonly Island[]): void {
   for (const [island, mine] of assigned) {
     sendLatest(tx, island);
     tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length, ...asksMetrics });
+  }
+}
+
+/** The number of the validation that an island makes on arrival. The run's own validations count from 1. */
+export const ARRIVAL = 0;
+
+/**
+ * Asks each island that this event has started, and that has no result yet, to validate one part before its updates change
+ * the model. Nothing waits for the answer. Under differential privacy or client sampling, sites reveal no further results.
+ */
+export function askArrivals(tx: Transition): void {
+  const { divergence, evaluation, outer } = tx.settings;
+  const isPrivate =
+    outer.sampling !== undefined || (evaluation.own && (divergence?.isNoisy || hidesUpdates(tx.settings)));
+  if (divergence === undefined || evaluation.parts === 0 || isPrivate || !blamesIslands(tx)) return;
+  const started = tx.effects.flatMap((effect) =>
+    effect.kind === 'send' && effect.message.kind === 'start' ? effect.island : [],
+  );
+  const of = evaluation.own ? 1 : evaluation.parts;
+  for (const [index, name] of started.entries()) {
+    const island = tx.islandOf(name);
+    if (!island.evaluates || scoreOf(tx.state, island) !== undefined) continue;
+    changeConduct(tx, name, { arrival: { merges: tx.state.merges, runStep: runStepOf(tx.state) } });
+    // Each island takes another part, which later validations then assign to it.
+    const part = (Math.max(0, countTraining(tx.state) - started.length) + index) % of;
+    sendLatest(tx, name);
+    tx.send(name, { kind: 'evaluate', evaluation: ARRIVAL, parts: [part], of });
   }
 }
 
@@ -94,15 +113,17 @@ function pickEvaluator(
   known: ReadonlySet<string>,
   load: ReadonlyMap<string, number>,
   turn: number,
+  part: number,
 ): string | undefined {
+  // An island's result can be compared only with its own for the same part.
+  const cost = ({ name, conduct }: Island): number =>
+    2 * load.get(name)! + (conduct?.score?.before.parts[part] ? 0 : 1);
   let best: Island | undefined;
   for (let i = 0; i < able.length; i++) {
     const island = able[(i + turn) % able.length]!;
     if (known.has(island.name)) continue;
     const sooner =
-      best === undefined ||
-      island.lapses < best.lapses ||
-      (island.lapses === best.lapses && load.get(island.name)! < load.get(best.name)!);
+      best === undefined || island.lapses < best.lapses || (island.lapses === best.lapses && cost(island) < cost(best));
     if (sooner) best = island;
   }
   return best?.name;

@@ -16,8 +16,6 @@ export interface Evaluation {
   readonly nextLookMs: number;
   /** A merge has happened since the start: pending requests may still be answered, but no new ones are sent. */
   readonly isPast?: true;
-  /** An island validates on taking over the run alone. This does not count for early stopping. */
-  readonly isExtra?: true;
   /** Islands that reported a loss that is not finite, or too large to be a result. */
   readonly overflowed?: readonly string[];
 }

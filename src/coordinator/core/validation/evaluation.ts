@@ -1,17 +1,27 @@
 import type { BaseStorage } from '../../../protocol/base-storage.ts';
 import type { Event } from '../events.ts';
-import { mayStopRun } from '../faults/confirmation.ts';
-import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from '../faults/divergence.ts';
-import { advanceProbation } from '../faults/probation.ts';
-import { isRestored } from '../faults/rollback.ts';
-import { withSecondOpinions } from '../faults/second-opinions.ts';
-import { blamesIslands, changeWatch, conductOf, hidesUpdates, watchOf } from '../faults/suspension.ts';
-import { confirmValidation } from '../faults/validation-check.ts';
-import { countTraining, trainingIslands } from '../schedule/schedule.ts';
+import {
+  judgeValidation,
+  MAX_LISTED,
+  ranksModels,
+  recordArrivalScore,
+  saveCandidate,
+  validatesOwnData,
+} from '../faults/index.ts';
+import { countTraining } from '../schedule/schedule.ts';
 import type { RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
-import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
 import {
+  acceptedAnswer,
+  initialEvaluators,
+  isConfirmed,
+  isPlausible,
+  MAX_LOSS,
+  MIN_ISLANDS,
+  outliers,
+} from './evaluation-answers.ts';
+import {
+  ARRIVAL,
   ask,
   evaluators,
   expireRequests,
@@ -38,61 +48,44 @@ import { combineSources, recheckSources } from './source-losses.ts';
  * results still count. `evaluation-answers.ts` cross-checks the results, and `evaluation-timeouts.ts` tells slow
  * islands from stuck ones.
  */
-export function beginEvaluation(tx: Transition, label: Evaluation['label'], isExtra = false): void {
+export function beginEvaluation(tx: Transition, label: Evaluation['label']): void {
   const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
-  if (!isExtra) advanceProbation(tx);
   const id = state.evaluations + 1;
   const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
   const able = evaluators(tx).length;
   const { own = false } = settings.evaluation;
   const count = own ? Math.max(1, able) : settings.evaluation.parts;
-  const decides = settings.stop.loss !== undefined || settings.stop.patience !== undefined;
-  // Divergence and the best model are judged on the results of at least two islands.
-  const comparable = count / (settings.mixture?.sources.length ?? 1);
-  const needsSecond = ranksModels(settings) && comparable === 1 && able > 1;
-  const wanted = own ? 1 : needsSecond ? 2 : initialEvaluators(comparable, able, decides);
-  const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
-  tx.update({
-    evaluations: id,
-    evaluation: {
-      id,
-      label,
-      merges: state.merges,
-      runStep,
-      parts: Array.from({ length: count }, () => part),
-      untilMs: deadlineOf(tx),
-      nextLookMs: 0,
-      ...(isExtra && { isExtra }),
-    },
-  });
+  const part: EvaluationPart = { wanted: evaluatorsPerPart(tx, label, able), asked: [], answers: [], passed: [] };
+  const parts = Array.from({ length: count }, () => part);
+  const evaluation = { id, label, merges: state.merges, runStep, parts, untilMs: deadlineOf(tx), nextLookMs: 0 };
+  tx.update({ evaluations: id, evaluation });
   advanceEvaluation(tx);
-  saveCandidate(tx);
+  saveCandidate(tx, evaluation);
 }
 
-/**
- * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
- * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that at most one
- * island had measured, so that nobody is blamed for its faults, and that of a federation, whose sites it links.
- */
-export function validateOnTakeover(tx: Transition): void {
-  const { evaluation, islands, stopRequested } = tx.state;
-  const { first, loneIsland, reference, unvalidated } = watchOf(tx);
-  const { own = false } = tx.settings.evaluation;
-  const lacksResults = own || first === undefined || reference?.witness !== undefined;
-  const isUnchecked = isRestored(tx.state) && lacksResults && loneIsland === undefined;
-  const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
-  if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
-  // Each validation of private data reveals a little more about them.
-  if (tx.settings.divergence === undefined || (own && (tx.settings.divergence.isNoisy || hidesUpdates(tx.settings))))
-    return;
-  const island = trainingIslands(tx.state).find(({ evaluates }) => evaluates);
-  if (island === undefined || island.name === loneIsland) return;
-  changeWatch(tx, { loneIsland: island.name });
-  const { results, minLoss } = conductOf(island);
-  const isKnown = (own ? minLoss : results) !== undefined && (reference?.witness ?? island.name) === island.name;
-  if (!isKnown || isRestored(tx.state) || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
+function evaluatorsPerPart({ settings }: Transition, label: Evaluation['label'], able: number): number {
+  const { evaluation, stop, mixture, open } = settings;
+  if (evaluation.own === true || able <= 1) return 1;
+  // The host cannot know whether the users' own loops have the same validation data.
+  if (open?.hasOwnValidation === true) return Math.min(able, MAX_LISTED);
+  const decides = stop.loss !== undefined || stop.patience !== undefined;
+  const comparable = evaluation.parts / (mixture?.sources.length ?? 1);
+  // One volunteer's word must neither end a public run nor be its result.
+  if (open?.expectsOthers === true && (decides || label === 'after')) return 2;
+  return ranksModels(settings) && comparable === 1 ? 2 : initialEvaluators(comparable, able, decides);
+}
+
+/** Whether the last validation counts for the stop rules. */
+export const mayStopRun = ({ settings, state }: Transition): boolean =>
+  settings.open?.expectsOthers !== true || state.lastValidation?.isCrossChecked === true;
+
+/** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */
+function hasOverflowed(tx: Transition, { parts, overflowed = [] }: Evaluation): boolean {
+  if (overflowed.length === 0 || overflowed.length < Math.min(2, evaluators(tx).length)) return false;
+  const asked = parts.flatMap((part) => [...[...part.asked, ...part.answers].map((a) => a.island), ...part.passed]);
+  return 2 * overflowed.length > new Set(asked).size;
 }
 
 /** Minimum time without any answer after which an evaluation is abandoned, in heartbeat timeouts. */
@@ -110,13 +103,12 @@ const NO_SCORED_TOKENS =
 export function advanceEvaluation(tx: Transition): void {
   const before = tx.state.evaluation;
   if (before === null || tx.nowMs < before.nextLookMs) return;
-  if (hasOverflowed(tx, before, () => evaluators(tx).length)) {
-    const confirmation = confirmValidation(tx, { ...before, parts: [] });
-    if ('objection' in confirmation) return giveUp(tx, before, confirmation.objection);
+  if (hasOverflowed(tx, before)) {
     giveUp(tx, before, `the loss is not finite or above ${MAX_LOSS}`);
     // The last loss describes earlier weights, and must not become the run's result.
-    if (tx.settings.divergence === undefined) tx.update({ lastLoss: null, lastAccuracy: null });
-    return judgeValidation(tx, before, null, confirmation.witness);
+    if (tx.settings.divergence === undefined || before.label === 'after')
+      tx.update({ lastLoss: null, lastAccuracy: null });
+    return judgeValidation(tx, before, null);
   }
   if (tx.nowMs >= before.untilMs) {
     if (!awaitsInitialLoss(tx, before)) return giveUp(tx, before, 'no island answered in time');
@@ -160,16 +152,14 @@ function concludePast(tx: Transition, islands: number): void {
   const isWhole =
     !parts.some(isOpen) && withRechecks(tx, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
   // No island can evaluate another's private data, so a partial result is accepted.
-  const isGood = isWhole || (tx.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
+  const isGood = isWhole || (validatesOwnData(tx.settings) && parts.some(({ answers }) => answers.length > 0));
   if (isGood) conclude(tx);
   else tx.update({ evaluation: null });
 }
 
 /** Requests second opinions, except on private data. */
 const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
-  tx.settings.evaluation.own === true
-    ? parts
-    : withSecondOpinions(tx, recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx)), islands);
+  validatesOwnData(tx.settings) ? parts : recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx));
 
 /** Whether every part is assigned and some results are pending. */
 const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
@@ -202,6 +192,7 @@ export function releaseEvaluation(tx: Transition, island: string): void {
 
 /** Accepts one result per part from each island that was asked for it. */
 export function answerEvaluation(tx: Transition, event: Event & { readonly kind: 'evaluated' }): void {
+  if (event.evaluation === ARRIVAL) return recordArrivalScore(tx, { ...event, correct: event.correct ?? null });
   recordLateDuration(tx, event);
   const { evaluation } = tx.state;
   const part = evaluation?.parts[event.part];
@@ -237,24 +228,24 @@ const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
   state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
 
 function conclude(tx: Transition): void {
-  const given = tx.state.evaluation!;
-  const confirmation = confirmValidation(tx, given);
-  if ('objection' in confirmation) {
-    // The last loss describes earlier weights, and must not become the run's result.
-    if (given.label === 'after' && tx.state.lastLossMerges !== given.merges)
-      tx.update({ lastLoss: null, lastAccuracy: null });
-    return giveUp(tx, given, confirmation.objection);
-  }
-  markSilent(tx, given);
-  const { evaluation, witness } = confirmation;
-  const { parts: all, label, runStep, merges } = evaluation;
+  const evaluation = tx.state.evaluation!;
+  markSilent(tx, evaluation);
+  const { label, runStep, merges } = evaluation;
+  const { parts: all, isBySite } = partsBySite(tx, evaluation);
   // With private data, a part has no result if the island that holds the data has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
-  const result = combineSources(tx.settings.mixture, all, tx.settings.evaluation.own);
+  const result = combineSources(tx.settings.mixture, all, isBySite);
   if (result === undefined) return giveUp(tx, evaluation, NO_SCORED_TOKENS);
   const { loss, tokens, accuracy, robustLoss, limited, sourceLosses } = result;
-  const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
+  const apart = new Set(validatesOwnData(tx.settings) ? [] : parts.flatMap(outliers).map(({ island }) => island));
   for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
+  if (tx.settings.open !== undefined) {
+    const names = new Set(
+      parts.flatMap(({ answers }) => answers.flatMap((each) => (each.tokens > 0 ? each.island : []))),
+    );
+    const isCrossChecked = parts.every((part) => isConfirmed(part) || part.answers.length >= MIN_ISLANDS);
+    tx.update({ lastValidation: { evaluators: [...names].slice(0, MAX_LISTED), isCrossChecked } });
+  }
   tx.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),
@@ -265,17 +256,15 @@ function conclude(tx: Transition): void {
     lastLossMerges: merges,
     ...(sourceLosses && { lastSourceLosses: sourceLosses }),
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
-    ...(tx.state.checkpoint?.thenStop === true || evaluation.isExtra || !mayStopRun(tx)
+    ...(tx.state.checkpoint?.thenStop === true || !mayStopRun(tx)
       ? {}
       : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
-    ...(label === 'before' || (runStep === 0 && evaluation.isExtra)
-      ? { firstLoss: loss, firstAccuracy: accuracy }
-      : {}),
+    ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
   const shape = metricsShape(tx, evaluation);
   if (shape !== undefined) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
-  const sites = recordSiteResults(tx, parts, label);
+  const sites = recordSiteResults(tx, parts, label, isBySite);
   tx.record({
     kind: 'evaluation',
     label,
@@ -288,7 +277,22 @@ function conclude(tx: Transition): void {
     ...basesOf(parts),
     ...(sites.length === 0 ? {} : { sites }),
   });
-  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) }, witness);
+  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) });
+}
+
+/**
+ * The loss of sites is the mean over all their examples. Own loops count as sites if the run weights them like sites, or
+ * if their validation sets differ in size. Otherwise their median counts.
+ */
+function partsBySite(
+  { settings }: Transition,
+  { parts }: Evaluation,
+): Pick<Evaluation, 'parts'> & { readonly isBySite: boolean } {
+  if (settings.open?.hasOwnValidation !== true) return { parts, isBySite: settings.evaluation.own === true };
+  const { answers } = parts[0]!;
+  const isBySite =
+    settings.outer.weightByExamples === true || answers.some(({ tokens }) => tokens !== answers[0]!.tokens);
+  return { parts: isBySite ? answers.map((answer) => ({ ...parts[0]!, answers: [answer] })) : parts, isBySite };
 }
 
 /** Further formats would add nothing: two already mean that no single model was validated. */
@@ -322,9 +326,9 @@ export function recordSiteResults(
   tx: Transition,
   parts: readonly EvaluationPart[],
   label: Evaluation['label'],
+  isBySite: boolean = tx.settings.evaluation.own === true,
 ): readonly MeasuredSite[] {
-  const { evaluation, outer } = tx.settings;
-  if (evaluation.own !== true || outer.differentialPrivacy !== undefined) return [];
+  if (!isBySite || tx.settings.outer.differentialPrivacy !== undefined) return [];
   const sites = parts
     .flatMap(({ answers }) => answers)
     .filter(({ tokens }) => tokens > 0)

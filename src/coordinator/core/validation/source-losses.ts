@@ -3,7 +3,7 @@
  * so a part is cross-checked only against others of its source.
  */
 import { combineParts, requestRechecks, type ValidationResult } from './evaluation-answers.ts';
-import type { EvaluationPart, PartAnswer } from './evaluation-state.ts';
+import type { EvaluationPart } from './evaluation-state.ts';
 
 export interface MixtureSettings {
   /** `key` identifies the settings that decide a source's rows. */
@@ -73,29 +73,4 @@ export function combineSources(
     ...(limitedParts > 0 && { limited: { parts: limitedParts, unlimitedLoss } }),
     sourceLosses: Object.fromEntries(results.map(({ name, loss }) => [name, loss])),
   };
-}
-
-/**
- * Each evaluator's estimate of the validation loss: its mean over the tokens that it scored. In a mixture, it has
- * scored only some sources, and the accepted losses stand in for the others.
- */
-export function evaluatorLosses(
-  mixture: MixtureSettings | undefined,
-  parts: readonly EvaluationPart[],
-  counts: (answer: PartAnswer) => boolean,
-): readonly number[] {
-  const meanOf = (answers: readonly PartAnswer[]): number =>
-    answers.reduce((sum, a) => sum + a.lossSum, 0) / answers.reduce((sum, a) => sum + a.tokens, 0);
-  const answers = parts.flatMap((part, i) => part.answers.filter(counts).map((answer) => ({ ...answer, part: i })));
-  const byIsland = [...Map.groupBy(answers, ({ island }) => island).values()];
-  const accepted = mixture && combineSources(mixture, parts)?.sourceLosses;
-  if (mixture === undefined || accepted === undefined) return byIsland.map(meanOf);
-  const scored = [...mixture.sources.entries()].filter(([, { name }]) => Object.hasOwn(accepted, name));
-  const weight = scored.reduce((sum, [, { validationWeight }]) => sum + validationWeight, 0);
-  return byIsland.map((all) =>
-    scored.reduce((sum, [source, { name, validationWeight }]) => {
-      const own = all.filter(({ part }) => part % mixture.sources.length === source);
-      return sum + (validationWeight / weight) * (own.length > 0 ? meanOf(own) : accepted[name]!);
-    }, 0),
-  );
 }

@@ -1,7 +1,7 @@
 import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { isDiscarded } from '../../core/faults/rollback.ts';
+import { isDiscarded } from '../../core/faults/index.ts';
 import { has } from '../../core/persistent-map.ts';
 import { currentPlan } from '../../core/schedule/round-state.ts';
 import { isOver } from '../../core/state.ts';

@@ -1,3 +1,4 @@
+import type { HostValidation } from '../../core/faults/state.ts';
 import { isOver, type RunState } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
@@ -58,6 +59,19 @@ export function rollbackFeature(
     if ((await options.recover?.()) !== true) take({ kind: 'recovery-impossible' });
   }
 
+  async function validateOnHost({ merges, runStep, isFinal }: HostValidation): Promise<void> {
+    const result = await options.validateOnHost?.();
+    if (result === undefined) return;
+    take({
+      kind: 'host-validated',
+      merges,
+      runStep,
+      isFinal,
+      loss: result?.loss ?? null,
+      accuracy: result?.accuracy ?? null,
+    });
+  }
+
   function disconnectAll(): void {
     for (const peer of [...peers.islands].map((island) => peers.of(island)!)) {
       peer.stage = 'refused';
@@ -87,7 +101,7 @@ export function rollbackFeature(
         });
       },
     },
-    effects: { verify, recover },
+    effects: { verify, recover, 'validate-on-host': validateOnHost },
     welcome: (welcome) => (options.settings.divergence?.maxRollbacks ? { ...welcome, rollsBack: true } : welcome),
     onRunEnded: () => verifying.abort(),
     close: () => verifying.abort(),

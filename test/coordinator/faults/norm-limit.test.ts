@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type NormSample, normBoundFor, withNormSamples } from '../../../src/coordinator/core/faults/norm-outliers.ts';
+import { type NormSample, normBoundFor, withNormSamples } from '../../../src/coordinator/core/faults/norm-limit.ts';
 
 const vote = (island: string, length: number, steps = 10): NormSample => ({ island, length, steps });
 const merged = (...merges: readonly (readonly NormSample[])[]): readonly NormSample[] =>

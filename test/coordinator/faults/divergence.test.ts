@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
-import { isBetter } from '../../../src/coordinator/core/faults/divergence.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { LoggedStateMachine } from '../../../src/coordinator/logged-state-machine.ts';
@@ -249,16 +248,11 @@ function recorded(w: World): { readonly events: readonly (readonly [Event, numbe
   return { events, effects };
 }
 
-it('ranks models by their loss, unless the median contradicts it', () => {
-  const model = (loss: number, medianLoss: number) => ({ merges: 1, runStep: H, accuracy: null, loss, medianLoss });
-  expect([isBetter(model(2.9, 3.1), model(3, 3.05)), isBetter(model(2.5, 5), model(3, 3))]).toEqual([true, false]);
-});
-
 it('saves a large model at every tenth merge only', () => {
-  const { effects } = recorded(world([3], { settings: { divergence: { saveEveryMerges: 10, isNoisy: false } } }));
+  const { effects } = recorded(world([4, 3], { settings: { divergence: { saveEveryMerges: 10, isNoisy: false } } }));
   expect(effects.filter(({ kind }) => kind.endsWith('-candidate'))).toMatchObject([
     { kind: 'save-candidate', merges: 10 },
-    { kind: 'rank-candidate', model: { merges: 10, runStep: 500, loss: 3 } },
+    { kind: 'rank-candidate', best: { merges: 10, runStep: 500, loss: 3 } },
   ]);
 });
 
@@ -280,5 +274,5 @@ it('logs the training losses that a verdict depends on, although progress is log
   machine.stop();
   for (const [event, atMs] of log) ({ state } = transition(settings, state, event, atMs));
   expect(state.divergence).toEqual(machine.state.divergence);
-  expect(state.divergence?.trainingLoss).toBe(0.125);
+  expect(islandOf(state.islands, 'island-1')!.conduct!.score!.training!.losses).toEqual([0.125, 0.125]);
 });

@@ -1,28 +1,21 @@
+import { boundedClaim, type Claim } from '../merge/claims.ts';
+import { upperMedian } from '../schedule/timing.ts';
+import type { FragmentState, Pace, RunSettings } from '../state.ts';
+import type { Transition } from '../transition.ts';
+import { MIN_ISLANDS } from '../validation/evaluation-answers.ts';
+import type { NormSample } from './state.ts';
+
+export type { NormSample };
+
 /**
- * The islands' recent norms, and the bound above which the server does not even store an update. `screening.ts` judges
- * the stored ones. The bound is a multiple of the median norm. Each island counts once, with its latest update, so no
- * single island can move the bound. Claimed steps can only widen it.
+ * The norm limit, above which an update is skipped. It is a multiple of the median norm. Each island counts once, with
+ * its latest update, so no single island can move it. Claimed steps can only widen it.
  *
  * The norms are part of the fragment's state, so snapshots and log replay restore them.
  */
 
-export interface NormSample {
-  readonly island: string;
-  /** The L2 norm of the island's update, as measured by the coordinator. */
-  readonly length: number;
-  readonly steps: number;
-  /** In an open run: the largest norm of the island's merged updates. */
-  readonly peak?: number;
-  /** Measured training speed (`claims.ts`); null if unknown. */
-  readonly stepsPerMs?: number | null;
-  /** Self-reported throughput; 0 if not reported. */
-  readonly claimedTokensPerS?: number;
-}
-
 /** Maximum norm relative to the median, far above any honest update. */
 const MAX_NORM_FACTOR = 1_000;
-/** Minimum islands for a bound. With fewer, a malicious island could be the median. */
-const MIN_ISLANDS = 3;
 /** Maximum stored entries; the oldest are dropped first. */
 const MAX_VOTES = 256;
 
@@ -47,6 +40,19 @@ export function normBoundFor(votes: readonly NormSample[], steps: number): numbe
   return MAX_NORM_FACTOR * usual * Math.max(1, steps / Math.max(1, usualSteps));
 }
 
-/** Takes the larger middle value, so that the bound errs on the wide side. */
-const upperMedian = (values: readonly number[]): number =>
-  values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)]!;
+export function maxUpdateNorm(
+  settings: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
+  fragment: Pick<FragmentState, 'pace' | 'lengths'>,
+  pace: Pace,
+  claim: Claim,
+  nowMs: number,
+): number {
+  return normBoundFor(fragment.lengths, boundedClaim(settings, fragment, pace, claim, nowMs).steps);
+}
+
+/** A fragment's norms with new ones. In an open run, islands that have left do not set the limit for those that stay. */
+export function normsWith(tx: Transition, index: number, fresh: readonly NormSample[]): readonly NormSample[] {
+  const { lengths } = tx.state.fragments[index]!;
+  const counts = ({ island }: NormSample): boolean => tx.islandOf(island).status !== 'gone';
+  return withNormSamples(tx.settings.open === undefined ? lengths : lengths.filter(counts), fresh);
+}

@@ -1,0 +1,180 @@
+import { allIslands } from '../membership/roster.ts';
+import { trainingIslands } from '../schedule/schedule.ts';
+import { lowerMedian } from '../schedule/timing.ts';
+import { runStepOf } from '../state.ts';
+import type { Transition } from '../transition.ts';
+import { MAX_LOSS } from '../validation/evaluation-answers.ts';
+import type { Evaluation } from '../validation/evaluation-state.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  changeWatch,
+  isProven,
+  mergedSince,
+  namesOf,
+  type Run,
+  ranksModels,
+  validatesOwnData,
+  watchOf,
+} from './conduct.ts';
+import { advanceIsolation, MAX_LISTED } from './isolation.ts';
+import { declareSpike, isRecovering, rollbacksToBaseline } from './recovery.ts';
+import { isDiscarded, trainingProgressOf } from './rollback.ts';
+import { atBaseline, type PairedScore, pairedWith, recordScores, scoreOf, trainingLossOf } from './scores.ts';
+import type { FaultEvent, HostValidation, ValidatedModel } from './state.ts';
+import { type Ballot, hasRisen, hasRisenClearly, spikeAfter, type Vote, verdictOf } from './verdict.ts';
+
+/** Acts on each validation's verdict: a better model becomes the baseline, and a lasting spike is undone. */
+
+/** The name of the host's vote. Island names are not empty. */
+const HOST = '';
+
+type Result = Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'>;
+
+/** Saves the weights whose validation begins, because a merge may replace them before the result is known. */
+export function saveCandidate(tx: Transition, { merges, runStep, label }: Evaluation): void {
+  const { divergence, keepsBest, outer, evaluation } = tx.settings;
+  const interval = keepsBest === true ? 1 : divergence && divergence.saveEveryMerges * outer.fragments;
+  if (interval === undefined || (tx.state.evaluation === null && evaluation.hasReference !== true)) return;
+  if (merges - (watchOf(tx).savedMerges ?? 0) >= interval) {
+    changeWatch(tx, { savedMerges: merges });
+    const progress = divergence?.maxRollbacks === undefined ? {} : { progress: trainingProgressOf(tx.state) };
+    tx.effect({ kind: 'save-candidate', merges, ...progress });
+  }
+  if (evaluation.hasReference) tx.effect({ kind: 'validate-on-host', merges, runStep, isFinal: label === 'after' });
+}
+
+/** The extra validation of an interrupted run does not count: a resumed run ends at the same merge. */
+const isJudged = ({ settings, state }: Run): boolean =>
+  ranksModels(settings) && state.checkpoint?.thenStop !== true && !isRecovering(settings, state);
+
+/** Judges a completed validation. @param result null if the loss is not finite */
+export function judgeValidation(tx: Transition, evaluation: Evaluation, result: Result | null): void {
+  if (!isJudged(tx)) return;
+  const scores = recordScores(tx, evaluation);
+  const { merges, runStep, label } = evaluation;
+  if (tx.settings.evaluation.hasReference !== true)
+    judge(tx, { merges, runStep, isFinal: label === 'after' }, result, scores);
+}
+
+/** On a reference validation set, the host's vote is the only one. */
+export function judgeHostValidation(tx: Transition, event: FaultEvent & { readonly kind: 'host-validated' }): void {
+  const { merges, runStep, loss, accuracy } = event;
+  if (!isJudged(tx)) return;
+  const result = loss === null || loss > MAX_LOSS ? null : { loss, accuracy };
+  const losses = trainingIslands(tx.state).flatMap((island) => trainingLossOf(island) ?? []);
+  const paired = pairedWith(tx.settings, HOST, watchOf(tx).hostScore, {
+    ...{ merges, runStep, accuracy, parts: result && { 0: [result.loss, 1] } },
+    trainingLoss: losses.length === 0 ? undefined : lowerMedian(losses),
+  });
+  changeWatch(tx, { hostScore: paired?.score });
+  judge(tx, event, result, paired === undefined ? [] : [paired]);
+}
+
+const sinceOf = (votes: readonly Vote[]): number => Math.min(...votes.map(({ score }) => score.lowest.merges));
+
+const isOwnData = ({ settings }: Run): boolean => validatesOwnData(settings) && !settings.evaluation.hasReference;
+
+function ballotOf(run: Run, votes: readonly Vote[], evaluators: number): Ballot {
+  const { settings, state } = run;
+  const { isNoisy = false, isStrict = false, firstEpochSteps = -1 } = settings.divergence ?? {};
+  const hasRise = votes.some(({ score }) => hasRisenClearly(score));
+  return {
+    ...{ votes, evaluators },
+    contributors: !isOwnData(run) ? undefined : hasRise ? namesOf(mergedSince(state, sinceOf(votes))) : [],
+    run: {
+      ...{ isNoisy, isStrict, isFirstEpoch: runStepOf(state) <= firstEpochSteps },
+      initial: { loss: state.firstLoss, accuracy: state.firstAccuracy },
+    },
+  };
+}
+
+function judge(tx: Transition, at: HostValidation, result: Result | null, scores: readonly PairedScore[]): void {
+  const { merges, runStep, isFinal } = at;
+  const votes = scores.filter(({ isPaired }) => isPaired);
+  const verdict = verdictOf(ballotOf(tx, votes, scores.length));
+  const { best, savedMerges, high } = watchOf(tx);
+  if (result !== null && verdict !== 'spike' && (savedMerges === merges || merges === 0)) {
+    const evaluators = scores.flatMap(({ island }) => (island === HOST ? [] : island)).slice(0, MAX_LISTED);
+    const model = { merges, runStep, ...result, evaluators };
+    if (best === undefined || replaces(tx, model, best, votes, verdict === 'better')) advance(tx, model, scores);
+  }
+  if (savedMerges === merges)
+    tx.effect({ kind: 'rank-candidate', best: watchOf(tx).best, fallback: watchOf(tx).fallback });
+  if (tx.settings.divergence === undefined || (result === null && verdict !== 'spike')) return;
+  if (verdict !== 'spike') {
+    changeWatch(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
+    const group = new Set(watchOf(tx).isolation?.group);
+    // A site's loss rises while others train without it.
+    const judges = isOwnData(tx) ? votes.filter(({ island }) => group.has(island)) : votes;
+    return advanceIsolation(tx, at, 2 * judges.filter(({ score }) => hasRisenClearly(score)).length < judges.length);
+  }
+  const accusers = votes.filter(({ score }) => hasRisenClearly(score));
+  const loss = lowerMedian(accusers.map(({ score }) => score.last.loss));
+  const spike = isFinal ? undefined : spikeAfter(high, runStep, loss, tx.settings.divergence.isStrict === true);
+  if (spike !== undefined) return changeWatch(tx, { high: spike });
+  const islands = accusers.flatMap(({ island }) => (island === HOST ? [] : island));
+  declareSpike(tx, { runStep, loss: result?.loss ?? null }, sinceOf(accusers), islands);
+}
+
+function replaces(
+  tx: Transition,
+  model: ValidatedModel,
+  best: ValidatedModel,
+  votes: readonly Vote[],
+  isBetter: boolean,
+): boolean {
+  const { keepsBest = false, divergence } = tx.settings;
+  // With `checkpoints.keepBest`, only trained models compete: the user already has the initial one.
+  if (keepsBest && best.merges === 0) return true;
+  // A run that overfits has no better model, and would lose all training since its baseline at each rollback.
+  const isStuck = !keepsBest && rollbacksToBaseline(tx) > Math.max(1, divergence?.maxRollbacks ?? 0);
+  if (isStuck && blamesIslands(tx) && mergedSince(tx.state, best.merges).every((each) => isProven(tx, each)))
+    return true;
+  if (isOwnData(tx)) return isBetter;
+  // On common data, the losses that the run reports rank the models, unless the votes contradict them.
+  const isLower = model.loss < best.loss;
+  return isLower
+    ? isBetter || !votes.some(({ score }) => hasRisen(score))
+    : isBetter && !keepsBest && blamesIslands(tx);
+}
+
+function advance(tx: Transition, model: ValidatedModel, scores: readonly PairedScore[]): void {
+  changeWatch(tx, { best: model, fallback: blamesIslands(tx) ? fallbackAfter(tx, scores) : undefined });
+  for (const each of scores)
+    if (each.island === HOST) changeWatch(tx, { hostScore: atBaseline(each) });
+    else changeConduct(tx, each.island, { score: atBaseline(each) });
+}
+
+/** One new evaluator may be wrong, and so may a split vote. The model that the others accepted is then kept too. */
+function fallbackAfter(tx: Transition, scores: readonly PairedScore[]): ValidatedModel | undefined {
+  const { best, fallback } = watchOf(tx);
+  const [only, other] = scores;
+  if (best === undefined || only === undefined || only.island === HOST) return undefined;
+  if (scores.some(({ score }) => hasRisen(score))) return fallback ?? best;
+  if (other !== undefined) return undefined;
+  if (best.evaluators?.length === 1 && best.evaluators[0] === only.island) return fallback;
+  // An evaluator that has measured an earlier model has checked the training since.
+  return only.score.before.merges < best.merges ? best : (fallback ?? best);
+}
+
+/** The latest result of each island, if it is for a model that the run has kept. */
+export function lastVotes({ state }: Run): readonly Vote[] {
+  return allIslands(state.islands).flatMap((island) => {
+    const score = scoreOf(state, island);
+    return score === undefined || isDiscarded(state, score.last.merges)
+      ? []
+      : { island: island.name, score, tokens: 1 };
+  });
+}
+
+/** Whether all evaluators of the last model, and at least two, find it clearly worse than the baseline. */
+export function endsWorse(run: Run): boolean {
+  const { best } = watchOf(run);
+  const votes = lastVotes(run).filter(({ score }) => score.last.merges === run.state.merges);
+  const isWorse = ({ score }: Vote): boolean =>
+    score.before.merges === best?.merges && hasRisenClearly({ ...score, lowest: { ...score.lowest, ...score.before } });
+  if (!blamesIslands(run) || run.settings.evaluation.hasReference || votes.length < 2 || !votes.every(isWorse))
+    return false;
+  return run.settings.divergence !== undefined && verdictOf(ballotOf(run, votes, votes.length)) === 'worse';
+}

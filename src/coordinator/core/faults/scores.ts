@@ -1,0 +1,137 @@
+import { reportedLoss } from '../../../protocol/messages.ts';
+import type { Island, RunSettings, RunState } from '../state.ts';
+import type { Transition } from '../transition.ts';
+import { isPlausible, MAX_LOSS } from '../validation/evaluation-answers.ts';
+import type { Evaluation, PartAnswer } from '../validation/evaluation-state.ts';
+import { changeConduct, conductOf } from './conduct.ts';
+import { isDiscarded } from './rollback.ts';
+import type { PartLosses, Score, ValidatedModel } from './state.ts';
+import type { Vote } from './verdict.ts';
+
+/** Pairs each evaluator's result with its own earlier one on the same parts of the validation set. */
+
+/** One evaluator's result. `parts` is null if its loss is not finite. */
+export interface Measurement extends Pick<ValidatedModel, 'merges' | 'runStep' | 'accuracy'> {
+  readonly parts: PartLosses | null;
+  readonly trainingLoss?: number | undefined;
+}
+
+export interface PairedScore extends Vote {
+  /** Whether `score` has an earlier result. Otherwise the evaluator abstains. */
+  readonly isPaired: boolean;
+  readonly parts: PartLosses | null;
+}
+
+/** A score that rests on a model that a rollback has discarded is void. */
+export function scoreOf(state: RunState, { conduct }: Island): Score | undefined {
+  const { score } = conduct ?? {};
+  const isVoid = score !== undefined && [score.before, score.lowest].some(({ merges }) => isDiscarded(state, merges));
+  return isVoid ? undefined : score;
+}
+
+/** The mean loss of some parts. In a mixture, each part has the validation weight of its source. */
+function meanOf({ mixture }: RunSettings, losses: PartLosses, parts: readonly number[]): number {
+  let [sum, total] = [0, 0];
+  for (const part of parts) {
+    const [lossSum, tokens] = losses[part]!;
+    const weight = mixture === undefined ? tokens : mixture.sources[part % mixture.sources.length]!.validationWeight;
+    sum += (weight * lossSum) / tokens;
+    total += weight;
+  }
+  return total === 0 ? 0 : sum / total;
+}
+
+/** @returns undefined if the first result of an evaluator is not finite */
+export function pairedWith(
+  settings: RunSettings,
+  island: string,
+  earlier: Score | undefined,
+  { merges, runStep, accuracy, parts, trainingLoss }: Measurement,
+): PairedScore | undefined {
+  if (parts === null) {
+    const last = { merges, runStep, loss: MAX_LOSS, accuracy: null };
+    return earlier && { island, score: { ...earlier, last, highest: last }, tokens: 1, isPaired: true, parts };
+  }
+  const measured = Object.keys(parts).map(Number);
+  const common = measured.filter((part) => earlier?.before.parts[part] !== undefined);
+  // Another number of examples means that the evaluator's data have changed.
+  const known = common.every((part) => earlier!.before.parts[part]![1] === parts[part]![1]) ? earlier : undefined;
+  const isPaired = known !== undefined && common.length > 0;
+  // The change on the common parts carries the loss forward, whichever parts the evaluator is assigned.
+  const loss = isPaired
+    ? known.before.loss + meanOf(settings, parts, common) - meanOf(settings, known.before.parts, common)
+    : meanOf(settings, parts, measured);
+  const last = { merges, runStep, loss, accuracy };
+  const {
+    before = { merges, loss, parts },
+    first = last,
+    lowest = last,
+    highest = last,
+    training,
+  } = isPaired ? known : {};
+  // A user's own loop may report its training loss on a larger scale, such as a sum over the batch.
+  const scale =
+    training?.scale ?? (settings.open?.hasOwnValidation ? Math.max(1, (trainingLoss ?? 0) / (loss || Infinity)) : 1);
+  const latest = trainingLoss === undefined ? undefined : trainingLoss / scale;
+  const score = {
+    ...{
+      before,
+      first,
+      lowest: loss < lowest.loss ? last : lowest,
+      highest: loss > highest.loss ? last : highest,
+      last,
+    },
+    training: latest === undefined ? training : { losses: [latest, training?.losses[0] ?? latest], scale },
+  };
+  const tokens = common.reduce((sum, part) => sum + parts[part]![1], 0);
+  return { island, score, tokens, isPaired, parts };
+}
+
+/** The score after the measured model has become the baseline. */
+export const atBaseline = ({ score, parts }: PairedScore): Score =>
+  parts === null ? score : { ...score, before: { merges: score.last.merges, loss: score.last.loss, parts } };
+
+export const trainingLossOf = ({ progress }: Island): number | undefined =>
+  (progress && reportedLoss(progress)) ?? undefined;
+
+type IndexedAnswer = Pick<PartAnswer, 'island' | 'lossSum' | 'tokens' | 'correct'> & { readonly part: number };
+
+function resultOf(answers: readonly IndexedAnswer[]): Pick<Measurement, 'parts' | 'accuracy'> {
+  const sum = (of: (answer: PartAnswer) => number): number => answers.reduce((total, each) => total + of(each), 0);
+  const hasAccuracy = answers.every(({ correct }) => correct !== null);
+  return {
+    parts: Object.fromEntries(answers.map(({ part, lossSum, tokens }) => [part, [lossSum, tokens]])),
+    accuracy: hasAccuracy ? sum(({ correct }) => correct!) / sum(({ tokens }) => tokens) : null,
+  };
+}
+
+/** Adds the answers of a validation to the islands' scores. */
+export function recordScores(tx: Transition, evaluation: Evaluation): readonly PairedScore[] {
+  const { merges, runStep, parts, overflowed = [] } = evaluation;
+  const answers = parts.flatMap(({ answers }, index) => {
+    // A federation's site answers with all its data, whichever part it is asked for.
+    const part = tx.settings.evaluation.own === true ? 0 : index;
+    return answers.flatMap((answer) => (answer.tokens > 0 ? { ...answer, part } : []));
+  });
+  const results = new Map(
+    [...Map.groupBy(answers, ({ island }) => island)].map(([name, own]) => [name, resultOf(own)]),
+  );
+  for (const name of overflowed) results.set(name, { parts: null, accuracy: null });
+  return [...results].flatMap(([name, result]) => {
+    const island = tx.islandOf(name);
+    const measurement = { merges, runStep, ...result, trainingLoss: runStep > 0 ? trainingLossOf(island) : undefined };
+    const paired = pairedWith(tx.settings, name, scoreOf(tx.state, island), measurement);
+    if (paired !== undefined) changeConduct(tx, name, { score: paired.score });
+    return paired ?? [];
+  });
+}
+
+/** Takes the result that an island was asked for on arrival as its first. */
+export function recordArrivalScore(tx: Transition, answer: IndexedAnswer): void {
+  const island = tx.islandOf(answer.island);
+  const { arrival } = conductOf(island);
+  if (arrival === undefined) return;
+  const isFirst = scoreOf(tx.state, island) === undefined && isPlausible(answer) && answer.tokens > 0;
+  const paired = isFirst && pairedWith(tx.settings, island.name, undefined, { ...arrival, ...resultOf([answer]) });
+  changeConduct(tx, island.name, { arrival: undefined, ...(paired && { score: paired.score }) });
+}

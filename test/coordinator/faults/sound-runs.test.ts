@@ -1,0 +1,107 @@
+/** Runs without a faulty island. The reference is the same run without fault handling. */
+import { describe, expect, it } from 'vitest';
+import { seeds } from '../../soak.ts';
+import type { Volunteer } from './fleets.ts';
+import { evaluate } from './network.ts';
+import { soundRun } from './outcomes.ts';
+import {
+  between,
+  dataOf,
+  FEDERATED_LOOPS,
+  FEDERATION,
+  OWN_LOOPS,
+  PRIVATE,
+  PUBLIC,
+  recordsOf,
+  run,
+  sound,
+} from './scenarios.ts';
+
+async function expectUnharmed(file: Parameters<typeof run>[0], volunteers: readonly Volunteer[]) {
+  const [outcome, reference] = [await run(file, volunteers), await run(file, volunteers, { isUnguarded: true })];
+  expect([outcome.state.phase, outcome.suspended, outcome.state.rollbacks]).toEqual(['finished', [], undefined]);
+  expect([outcome.weights, outcome.second]).toEqual([reference.weights, reference.second]);
+  return outcome;
+}
+
+it.each(seeds(200))('harms no run of a random sound fleet (seed %i)', async (seed) => {
+  expect((await soundRun(seed)).harms).toEqual([]);
+});
+
+describe.each([
+  ['a built-in model', FEDERATION],
+  ['own loops', FEDERATED_LOOPS],
+])('a federation of %s', (_, file) => {
+  const early = ['ada', 'ben'].map((name, i) => sound(name, dataOf(i, { classes: [0, 1] }, 300)));
+  const late = sound('late', { ...dataOf(2, { classes: [2, 3] }, 3_000), ...between(20) });
+
+  it("keeps what a large, late site has taught it, and reports each site's figures and an earlier model", async () => {
+    const { warning, earlierModel, weights, state } = await expectUnharmed(file, [...early, late]);
+    const losses = [...early, late].map(({ heldOut }) => evaluate(weights, heldOut!).loss);
+    expect(state.lastLoss).toBeCloseTo(losses.reduce((sum, loss) => sum + loss) / 3, 6);
+    expect(warning).toMatch(/above its lowest value at (ada|ben) .* but not at late \(.*earlier-model\//);
+    expect(warning).toContain(`→ ${losses[0]!.toPrecision(3)})`);
+    expect(evaluate(earlierModel!, early[0]!.heldOut!).loss).toBeLessThan(losses[0]! / 2);
+  });
+
+  it('keeps the training of such a site if it does not validate, or outlasts the others', async () => {
+    await expectUnharmed(file, [...early, { ...late, heldOut: undefined }]);
+    await expectUnharmed(file, [...early.map((site) => ({ ...site, ...between(0, 25) })), late]);
+  });
+
+  it("does not take a harder late site's loss for a worse model, with checkpoints.keepBest", async () => {
+    const sites = [
+      sound('easy', dataOf(0, { noise: 0.2 })),
+      sound('hard', { ...dataOf(1, { noise: 4 }), ...between(8) }),
+    ];
+    const { state, records } = await run({ ...file, keys: { checkpoints: { keepBest: true } } }, sites);
+    const before = recordsOf({ records }, 'evaluation').filter(({ second }) => second < 8);
+    expect(state.divergence!.best!.runStep).toBeGreaterThan(2 * before.at(-1)!.runStep);
+  });
+});
+
+it("keeps the best learner, although the others' steps are far smaller", async () => {
+  const slow = ['ada', 'ben'].map((name) => sound(name, { optimizer: 'sgd', rate: 0.02 }));
+  expect((await expectUnharmed(OWN_LOOPS, [...slow, sound('best', { rate: 3 })])).warning).toBeUndefined();
+});
+
+it('finishes at once if its last island cannot validate', async () => {
+  const volunteers = [sound('ada', between(0, 20)), sound('ben', { heldOut: undefined, ...between(20) })];
+  await expectUnharmed(OWN_LOOPS, volunteers);
+  const { summary, weights } = await expectUnharmed(PUBLIC, volunteers);
+  expect(summary.lossMeasuredBy).toEqual({ host: true, islands: [] });
+  expect(summary.validationLoss.after).toBe(evaluate(weights, volunteers[0]!.heldOut!).loss);
+});
+
+it.each([1e-3, 1e3])(
+  'reports the loss of its only evaluator, whose training loss is scaled by %f',
+  async (lossScale) => {
+    const volunteers = [sound('ada', { lossScale }), sound('ben', { heldOut: undefined })];
+    const { summary, weights, records } = await expectUnharmed(OWN_LOOPS, volunteers);
+    expect(summary.validationLoss.after).toBeCloseTo(evaluate(weights, volunteers[0]!.heldOut!).loss, 9);
+    expect([summary.lossMeasuredBy, summary.isLossUnconfirmed]).toEqual([{ host: false, islands: ['ada'] }, undefined]);
+    expect(recordsOf({ records }, 'evaluation-given-up')).toEqual([]);
+  },
+);
+
+describe('a run that overfits', () => {
+  const few = { data: dataOf(5, { noise: 3 }, 40).data, rate: 6 };
+
+  it.each([1, 1e3, null])('delivers its last model with a warning (training loss scale: %s)', async (lossScale) => {
+    const { warning, state } = await expectUnharmed(OWN_LOOPS, [
+      sound('ada', { ...few, lossScale }),
+      sound('ben', { ...few, lossScale }),
+    ]);
+    expect([state.lastLoss! > state.firstLoss!, warning]).toEqual([true, expect.stringContaining('may overfit')]);
+  });
+
+  it.each([OWN_LOOPS, PRIVATE])('saves its best model with checkpoints.keepBest and one evaluator', async (file) => {
+    const volunteers = [sound('ada', few), sound('ben', { ...few, heldOut: undefined })];
+    const outcome = await run({ ...file, keys: { checkpoints: { keepBest: true } } }, volunteers);
+    const lowest = Math.min(
+      ...recordsOf(outcome, 'evaluation').flatMap(({ loss, runStep }) => (runStep > 0 ? loss : [])),
+    );
+    expect(lowest).toBeLessThan(outcome.state.lastLoss! / 1.25);
+    expect(evaluate(outcome.weights, volunteers[0]!.heldOut!).loss).toBeCloseTo(lowest, 6);
+  });
+});

@@ -1,5 +1,5 @@
-import { maxUpdateNorm } from '../src/coordinator/core/faults/index.ts';
 import type { Event } from '../src/coordinator/core/events.ts';
+import { maxUpdateNorm } from '../src/coordinator/core/faults/index.ts';
 import { islandOf } from '../src/coordinator/core/membership/roster.ts';
 import { isConsistent } from '../src/coordinator/core/merge/claims.ts';
 import { lateOf } from '../src/coordinator/core/merge/late-updates.ts';

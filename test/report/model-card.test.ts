@@ -201,7 +201,7 @@ it.each([
 it("repeats a federation's warning about its sites without their names, unlike the run's page", () => {
   const summary = { ...SUMMARY, sitesWarning: 'The data at clinic-a may be wrong or unusual.' };
   const card = modelCard(jobOf({}), MODEL, summary);
-  expect(card).toContain('At most sites, the validation loss ends far above');
+  expect(card).toContain('validation loss ends above its lowest value');
   expect(card).not.toContain('clinic-a');
   expect(savedModelNotices(summary)).toEqual([summary.sitesWarning]);
 });

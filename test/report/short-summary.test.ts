@@ -56,7 +56,15 @@ const KINDS: Readonly<Record<string, readonly [fields: object, told: RegExp]>> =
   'an earlier best step': [{ best: { step: 8, lastLoss: 0.9 } }, /from step 8/],
   'a worse model': [{ validationLoss: { before: 1, after: 2 } }, /worse than the initial one/],
   'an unconfirmed loss': [
-    { isLossUnconfirmed: true, lossNotice: 'One island measured it.' },
+    {
+      isLossUnconfirmed: true,
+      lossNotice: 'One island measured it.',
+      lossMeasuredBy: { host: false, islands: ['ada'] },
+    },
+    /→ \d\.\d+, measured by ada alone.*One island/,
+  ],
+  'an unconfirmed loss of version 0.6.0': [
+    { isLossUnconfirmed: true, lossNotice: 'One island measured it.', validationLoss: { before: 1, after: null } },
     /→ unconfirmed.*One island/,
   ],
   'a stop ahead of the model': [

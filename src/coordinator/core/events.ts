@@ -10,10 +10,10 @@ import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 import type { TrainingProgress } from './faults/rollback.ts';
 import type {
   ConductRecord,
-  DivergenceWatch,
   FaultEvent,
   HostValidation,
   RollbackRecord,
+  ValidatedModel,
   VerificationEvent,
 } from './faults/state.ts';
 import type { EnergyClaim, EnergyRejection } from './feature-state/energy-state.ts';
@@ -249,8 +249,8 @@ export type Effect =
   | { readonly kind: 'save'; readonly checkpoint: string }
   /** Saves the current weights as a candidate for the best model, while they are validated. */
   | { readonly kind: 'save-candidate'; readonly merges: number; readonly progress?: TrainingProgress }
-  /** Keeps the saved weights of these two models, and discards the others. */
-  | ({ readonly kind: 'rank-candidate' } & Pick<DivergenceWatch, 'best' | 'fallback'>)
+  /** Keeps the candidate if it is `model`, the baseline, and the former baseline if it is `fallback`. */
+  | { readonly kind: 'rank-candidate'; readonly model: ValidatedModel; readonly fallback: ValidatedModel | null }
   /** Validates the current weights on a federation's reference set; answered by `host-validated`. */
   | ({ readonly kind: 'validate-on-host' } & HostValidation)
   /** Tail averaging: replaces the model's parameters with the running average of the recent merged models. */

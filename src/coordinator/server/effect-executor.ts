@@ -203,7 +203,7 @@ export class EffectExecutor {
       case 'save-candidate':
         return this.#options.bestModel?.saveCandidate(effect.merges, effect.progress);
       case 'rank-candidate':
-        return this.#options.bestModel?.rankCandidate(effect);
+        return this.#options.bestModel?.rankCandidate(effect.model, effect.fallback);
       case 'commit':
         return this.#commit(effect);
       case 'record':

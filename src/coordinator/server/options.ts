@@ -9,7 +9,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { WorkerAggregation } from '../aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../core/events.ts';
 import type { TrainingProgress } from '../core/faults/index.ts';
-import type { DivergenceWatch } from '../core/faults/state.ts';
+import type { ValidatedModel } from '../core/faults/state.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import type { RunStore } from '../store/run-store.ts';
@@ -92,7 +92,7 @@ export interface ServerOptions {
   /** Stores the model that the run keeps if it diverges. */
   readonly bestModel?: {
     saveCandidate(merges: number, progress?: TrainingProgress): Promise<void>;
-    rankCandidate(kept: Pick<DivergenceWatch, 'best' | 'fallback'>): Promise<void>;
+    rankCandidate(model: ValidatedModel, fallback?: ValidatedModel | null): Promise<void>;
   };
   /** The current weights' result on a federation's reference validation set; null if it is not finite. */
   readonly validateOnHost?: () => Promise<{ readonly loss: number; readonly accuracy?: number | undefined } | null>;

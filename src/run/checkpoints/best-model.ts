@@ -5,7 +5,7 @@ import {
   type TrainingProgress,
   validatesOwnData,
 } from '../../coordinator/core/faults/index.ts';
-import type { DivergenceWatch, ValidatedModel } from '../../coordinator/core/faults/state.ts';
+import type { ValidatedModel } from '../../coordinator/core/faults/state.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
@@ -70,15 +70,18 @@ export class BestModel {
     await this.#delete(await this.#store.pin('candidate', { model: { merges, ...(progress && { progress }) }, blobs }));
   }
 
-  /** Keeps the candidate if it has become the baseline, and the former baseline if it has become the fallback. */
-  async rankCandidate({ best, fallback }: Pick<DivergenceWatch, 'best' | 'fallback'>): Promise<void> {
-    const candidate = await this.#store.pinned('candidate');
+  /**
+   * Keeps the candidate if it is the baseline `model`, and the former baseline if it is `fallback`.
+   * @param fallback null if the run needs none. Without this argument, the candidate must also have the lower loss.
+   */
+  async rankCandidate(model: ValidatedModel, fallback?: ValidatedModel | null): Promise<void> {
+    const [candidate, former] = [await this.#store.pinned('candidate'), await this.#store.pinned('best')];
     if (candidate === undefined) return;
-    if (candidate.model.merges === best?.merges) {
-      const former = await this.#store.pinned('best');
-      if (fallback === undefined || fallback.merges === former?.model.merges)
-        await this.#delete(await this.#store.pin('confirmed', fallback && former));
-      await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...best } }));
+    const isBetter = fallback !== undefined || former === undefined || model.loss < former.model.loss;
+    if (candidate.model.merges === model.merges && isBetter) {
+      if (!fallback || fallback.merges === former?.model.merges)
+        await this.#delete(await this.#store.pin('confirmed', fallback ? former : undefined));
+      await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
     }
     await this.#delete(await this.#store.pin('candidate', undefined));
   }
@@ -129,7 +132,7 @@ export async function savedBaseline(
   state: RunState,
 ): Promise<Pins['best'] | undefined> {
   // Up to version 0.6.0, the best model of a large run could be later than the best saved one.
-  const { merges = 0 } = state.divergence?.best ?? {};
+  const { merges = Number.POSITIVE_INFINITY } = state.divergence?.best ?? {};
   return (await savedModels(store, state)).find(({ model }) => model.merges <= merges);
 }
 

@@ -241,7 +241,8 @@ async function openParts(
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
   const bestModel = new BestModel(store, blobs, aggregation);
   // The previous process may have been killed between logging a validation and ranking its weights.
-  if (state.divergence !== undefined) await bestModel.rankCandidate(state.divergence);
+  const { best, fallback = null } = state.divergence ?? {};
+  if (best !== undefined) await bestModel.rankCandidate(best, fallback);
   const { job, preparation, dataFolder } = prepared;
   const shards =
     job.data.private || rl !== undefined || preparation.kind === 'external'

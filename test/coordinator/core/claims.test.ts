@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
+import { maxUpdateNorm } from '../../../src/coordinator/core/faults/index.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import {
   boundedClaim,
   dueFromMs,
   isConsistent,
   maxProgress,
-  maxUpdateNorm,
   medianPace,
   UNKNOWN_PACE,
 } from '../../../src/coordinator/core/merge/claims.ts';

@@ -1,10 +1,9 @@
 import { expect, it } from 'vitest';
+import { pairedWith } from '../../../src/coordinator/core/faults/scores.ts';
+import type { PartLosses } from '../../../src/coordinator/core/faults/state.ts';
 import type { EvaluationPart } from '../../../src/coordinator/core/validation/evaluation-state.ts';
-import {
-  combineSources,
-  evaluatorLosses,
-  recheckSources,
-} from '../../../src/coordinator/core/validation/source-losses.ts';
+import { combineSources, recheckSources } from '../../../src/coordinator/core/validation/source-losses.ts';
+import { settingsFor } from '../world.ts';
 
 const mixture = {
   sources: [
@@ -41,6 +40,13 @@ it('rechecks and clamps a part that differs from the others of its source', () =
   expect(combineSources(mixture, parts)!.sourceLosses).toEqual({ web: 4, code: 4 / 3 });
 });
 
-it('gives evaluators of different sources comparable votes', () => {
-  expect(evaluatorLosses(mixture, partsOf(4, 1, 4, 1), () => true)).toEqual([3.25, 3.25, 3.25, 3.25]);
+it("compares an evaluator's results on the parts that both cover, with the weights of their sources", () => {
+  const settings = { ...settingsFor({}, {}), mixture };
+  const at = (merges: number, parts: PartLosses) => ({ merges, runStep: merges, accuracy: null, parts });
+  const { score } = pairedWith(settings, 'ada', undefined, at(1, { 0: [400, 100], 1: [10, 10] }))!;
+  expect(score.last.loss).toBe(0.75 * 4 + 0.25 * 1);
+  // Only part 1 is common, and its loss has risen by 2.
+  const later = pairedWith(settings, 'ada', score, at(2, { 1: [30, 10], 2: [900, 100] }))!;
+  expect([later.isPaired, later.score.last.loss]).toEqual([true, 3.25 + 2]);
+  expect(pairedWith(settings, 'ada', score, at(2, { 1: [30, 20] }))!.isPaired).toBe(false);
 });

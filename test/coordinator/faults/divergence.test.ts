@@ -252,7 +252,7 @@ it('saves a large model at every tenth merge only', () => {
   const { effects } = recorded(world([4, 3], { settings: { divergence: { saveEveryMerges: 10, isNoisy: false } } }));
   expect(effects.filter(({ kind }) => kind.endsWith('-candidate'))).toMatchObject([
     { kind: 'save-candidate', merges: 10 },
-    { kind: 'rank-candidate', best: { merges: 10, runStep: 500, loss: 3 } },
+    { kind: 'rank-candidate', model: { merges: 10, runStep: 500, loss: 3 } },
   ]);
 });
 

@@ -259,7 +259,7 @@ export class SimulatedRun {
       case 'save-candidate':
         return bestModel.saveCandidate(effect.merges, effect.progress);
       case 'rank-candidate':
-        return bestModel.rankCandidate(effect);
+        return bestModel.rankCandidate(effect.model, effect.fallback);
       case 'validate-on-host': {
         const { loss, correct, tokens } = evaluate(this.#host.weights(), this.#fleet.heldOut!);
         const result = { loss: Number.isFinite(loss) ? loss : null, accuracy: correct / tokens };

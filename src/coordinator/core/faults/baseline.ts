@@ -99,8 +99,8 @@ function judge(tx: Transition, at: HostValidation, result: Result | null, scores
     const model = { merges, runStep, ...result, evaluators };
     if (best === undefined || replaces(tx, model, best, votes, verdict === 'better')) advance(tx, model, scores);
   }
-  if (savedMerges === merges)
-    tx.effect({ kind: 'rank-candidate', best: watchOf(tx).best, fallback: watchOf(tx).fallback });
+  const { best: model, fallback = null } = watchOf(tx);
+  if (savedMerges === merges && model !== undefined) tx.effect({ kind: 'rank-candidate', model, fallback });
   if (tx.settings.divergence === undefined || (result === null && verdict !== 'spike')) return;
   if (verdict !== 'spike') {
     changeWatch(tx, { high: undefined, failedIslands: undefined, diverged: undefined });

@@ -47,8 +47,10 @@ import { combineSources, recheckSources } from './source-losses.ts';
  * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
  * results still count. `evaluation-answers.ts` cross-checks the results, and `evaluation-timeouts.ts` tells slow
  * islands from stuck ones.
+ *
+ * @param _isExtra deprecated, and ignored
  */
-export function beginEvaluation(tx: Transition, label: Evaluation['label']): void {
+export function beginEvaluation(tx: Transition, label: Evaluation['label'], _isExtra = false): void {
   const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
@@ -82,7 +84,7 @@ export const mayStopRun = ({ settings, state }: Transition): boolean =>
   settings.open?.expectsOthers !== true || state.lastValidation?.isCrossChecked === true;
 
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */
-function hasOverflowed(tx: Transition, { parts, overflowed = [] }: Evaluation): boolean {
+export function hasOverflowed(tx: Transition, { parts, overflowed = [] }: Evaluation): boolean {
   if (overflowed.length === 0 || overflowed.length < Math.min(2, evaluators(tx).length)) return false;
   const asked = parts.flatMap((part) => [...[...part.asked, ...part.answers].map((a) => a.island), ...part.passed]);
   return 2 * overflowed.length > new Set(asked).size;

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { returnedFromSpike } from '../../../../src/coordinator/core/faults/recovery.ts';
 import { trainingProgressOf } from '../../../../src/coordinator/core/faults/rollback.ts';
-import { returnedFromSpike } from '../../../../src/coordinator/core/faults/spike-recovery.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
 import { trainedWorkOf } from '../../../../src/coordinator/core/work/trained-work.ts';
 import { assignedWorkOf } from '../../../../src/coordinator/core/work/work-ledger.ts';

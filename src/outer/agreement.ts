@@ -24,11 +24,6 @@ export class Sample {
     this.values = new Float32Array(Math.ceil(end / this.#stride) - before);
   }
 
-  /** Takes every value at once. @param valueAt gets an index from `begin` */
-  fill(valueAt: (index: number) => number): void {
-    for (let at = 0; at < this.values.length; at++) this.values[at] = valueAt(this.#first + at * this.#stride);
-  }
-
   /**
    * @param offset of the chunk, from `begin`
    * @param theta if the chunk holds an island's parameters, the global parameters to subtract them from

@@ -1,9 +1,8 @@
 import type { Agreement, SliceAgreement } from '../../outer/agreement.ts';
 import { chunkedMean } from '../../outer/chunked-mean.ts';
 import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
-import { BLOCK } from '../../outer/codecs/codec.ts';
 import { type Codec, codecFor, squaresOf } from '../../outer/codecs/index.ts';
-import { chunkReader, squaresOfCodes } from '../../outer/codecs/numbers.ts';
+import { squaresOfCodes } from '../../outer/codecs/numbers.ts';
 import { addContribution, openContribution, packWhole } from '../../outer/encoded-fragment.ts';
 import { type Fragment, pack, unpack } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
@@ -40,9 +39,6 @@ export type AggregationSettings = MergeRule &
 /** Maximum number of islands per merge for which cosine similarity is reported. */
 const MAX_SAMPLED = 64;
 
-/** Maximum size of {@link UpdateNorm.sample}. */
-const UPDATE_SAMPLE_VALUES = 8_192;
-
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
 
 /** A validated update. */
@@ -66,8 +62,6 @@ export interface ChunkSum {
 export interface UpdateNorm {
   readonly length: number;
   readonly kept: boolean;
-  /** Values of Δₘ at positions that depend only on the fragment. Set if the update was stored. */
-  readonly sample?: Float32Array;
 }
 
 /** The encoded broadcast, the averaged pseudo-gradient, and statistics on how well the updates agreed. */
@@ -162,27 +156,21 @@ export class Aggregation {
     maxNorm = Number.POSITIVE_INFINITY,
   ): UpdateNorm {
     requireCodec(this.#accepted, encoded.codec);
-    const { squares, sample } = this.measure(fragment, encoded);
+    const { squares } = this.measure(fragment, encoded);
     const length = Math.sqrt(squares);
     if (length > maxNorm) return { length, kept: false };
     this.add(fragment, island, { ...encoded, payload: this.#buffers[fragment]!.put(encoded.payload), squares });
-    return { length, kept: true, sample };
+    return { length, kept: true };
   }
 
-  /** Validates an update, and returns its squared norm and a sample. @throws HelioError as {@link contribute} */
-  measure(fragment: number, encoded: EncodedFragment): { readonly squares: number; readonly sample: Float32Array } {
+  /** Validates an update, and returns its squared norm. @throws HelioError as {@link contribute} */
+  measure(fragment: number, encoded: EncodedFragment): { readonly squares: number } {
     const { elements, within } = this.fragments[fragment]!;
     const { form, codec, payload } = encoded;
-    const sample = this.#meters[fragment]!.newSample(UPDATE_SAMPLE_VALUES);
     // The norm of a whole fragment must equal the one that islands and relays compute.
     const squares = within !== undefined && form === 'update' ? squaresOfCodes(codec, elements, payload) : undefined;
-    if (squares === undefined) {
-      const opened = openContribution(encoded, this.codec(fragment, codec), this.#states[fragment]!.parameters, sample);
-      return { squares: opened.squares, sample: sample.values };
-    }
-    const read = chunkReader(codecParts(codec).numbers, elements, payload);
-    sample.fill((index) => read(index - (index % BLOCK), index + 1)[index % BLOCK]!);
-    return { squares, sample: sample.values };
+    const { parameters } = this.#states[fragment]!;
+    return { squares: squares ?? openContribution(encoded, this.codec(fragment, codec), parameters).squares };
   }
 
   /** Like {@link contribute}, for an update that the caller has measured and keeps until the merge. */

@@ -26,9 +26,9 @@ export class AgreementMeter {
   }
 
   /** An empty sample. Its positions depend only on the whole fragment, and not on how it is sliced. */
-  newSample(maxValues?: number): Sample {
+  newSample(): Sample {
     const { elements, within = { begin: 0, elements } } = this.#layout;
-    return new Sample(within.elements, within.begin, within.begin + elements, maxValues);
+    return new Sample(within.elements, within.begin, within.begin + elements);
   }
 
   summarize(delta: Float32Array): DeltaSummary {

@@ -37,7 +37,6 @@ export interface TakeRequest extends Encoding {
 
 export interface TakenSlice {
   readonly squares: number;
-  readonly sample: Float32Array;
   /** The payload's SHA-256, if it was hashed or stored. */
   readonly hash?: string;
   readonly blob?: string;

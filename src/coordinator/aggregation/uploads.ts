@@ -46,20 +46,6 @@ export function squaresOfUpload({ slices }: Upload): number {
   return squares;
 }
 
-const NO_SAMPLE = new Float32Array(0);
-
-/** Joins the samples of the slices, and removes them from the upload. */
-function takeSample({ slices }: Upload): Float32Array {
-  const joined = new Float32Array([...slices.values()].reduce((sum, { sample }) => sum + sample.length, 0));
-  for (let slice = 0, at = 0; slice < slices.size; slice++) {
-    const taken = slices.get(slice)!;
-    joined.set(taken.sample, at);
-    at += taken.sample.length;
-    slices.set(slice, { ...taken, sample: NO_SAMPLE });
-  }
-  return joined;
-}
-
 /** The codec of a payload that can be cut into slices. */
 export const numbersOf = ({ form, codec }: Encoding): NumberCodecName =>
   form === 'parameters' ? 'f32' : codecParts(codec).numbers;
@@ -219,7 +205,7 @@ export class Uploads {
     const unused = kept ? pending.get(island) : upload;
     if (kept) pending.set(island, upload);
     if (unused !== undefined) this.#free(unused);
-    return kept ? { length, kept, sample: takeSample(upload) } : { length, kept };
+    return { length, kept };
   }
 
   #free(upload: Upload): void {

@@ -37,6 +37,10 @@ export async function reportUndecided(
   say: Say,
 ): Promise<Findings> {
   const { settings, state } = run;
+  const target = path.join(folder, EARLIER_MODEL);
+  const remove = (): Promise<void> => rm(target, { recursive: true, force: true });
+  // An earlier session's is outdated, unless the run has no saved weights from which to write it again.
+  if ((await bestModel.saved(run)).length > 0) await remove();
   if (!blamesIslands(run)) return {};
   const isOwnData = validatesOwnData(settings);
   // Under differential privacy, ε does not cover a site's figures.
@@ -53,11 +57,11 @@ export async function reportUndecided(
     const step =
       earlier &&
       (await tryOptionalOutput('the earlier model', say, async () => {
-        const target = path.join(folder, EARLIER_MODEL);
-        // An earlier session may have written one.
-        await rm(target, { recursive: true, force: true });
         await mkdir(target);
-        await writeCheckpointModel(target, prepared, blobs, earlier.blobs);
+        await writeCheckpointModel(target, prepared, blobs, earlier.blobs).catch(async (error: unknown) => {
+          await remove();
+          throw error;
+        });
         return earlier.model.runStep;
       }));
     const others = votes.filter((vote) => !risen.includes(vote));

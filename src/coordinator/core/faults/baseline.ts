@@ -114,7 +114,8 @@ function judge(tx: Transition, at: HostValidation, result: Result | null, scores
   const spike = isFinal ? undefined : spikeAfter(high, runStep, loss, tx.settings.divergence.isStrict === true);
   if (spike !== undefined) return changeWatch(tx, { high: spike });
   const islands = accusers.flatMap(({ island }) => (island === HOST ? [] : island));
-  declareSpike(tx, { runStep, loss: result?.loss ?? null }, sinceOf(accusers), islands);
+  const passed = Math.min(...accusers.map(({ score }) => score.passedMerges));
+  declareSpike(tx, { runStep, loss: result?.loss ?? null }, { lowest: sinceOf(accusers), passed }, islands);
 }
 
 function replaces(

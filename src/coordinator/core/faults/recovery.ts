@@ -43,21 +43,21 @@ export const failedRecoveries = ({ rollbacks = [], divergence }: RunState): read
 
 /**
  * Gives the verdict that the run has diverged.
- * @param sinceMerges the merge count of the model that the evaluators found good
+ * @param since the merge counts of the models in which the accusers have found their lowest loss, and last no clear rise
  * @param accusers the islands that have measured the spike
  */
 export function declareSpike(
   tx: Transition,
   diverged: Divergence,
-  sinceMerges: number,
+  since: { readonly lowest: number; readonly passed: number },
   accusers: readonly string[],
 ): void {
   const { best, fallback } = watchOf(tx);
-  if (fallback !== undefined && sinceMerges < best!.merges) changeWatch(tx, { best: fallback, fallback: undefined });
+  if (fallback !== undefined && since.lowest < best!.merges) changeWatch(tx, { best: fallback, fallback: undefined });
   changeWatch(tx, { diverged, isFatal: true });
   const symptom = symptomOf(watchOf(tx));
   const isPublic = tx.settings.open?.expectsOthers === true;
-  let blame = rollbacksToBaseline(tx) < MAX_TRIALS || isPublic ? assignBlame(tx, sinceMerges, symptom) : 'run';
+  let blame = rollbacksToBaseline(tx) < MAX_TRIALS || isPublic ? assignBlame(tx, since.passed, symptom) : 'run';
   if (blame === 'run' && isPublic && accusers.length === 1) {
     suspend(tx, accusers[0]!, `no other island has confirmed that ${symptom}, whichever island trained`);
     changeWatch(tx, { isolation: undefined });
@@ -96,7 +96,8 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
   if (unchecked.length === 0 || !(isShared || (last !== undefined && earlier.includes(island)))) return;
   // The island could train on the model from before its own last update.
   const since = unchecked.includes(island) ? Math.max(best?.merges ?? 0, last! - 1) : undefined;
-  if (since !== undefined) declareSpike(tx, { runStep: runStepOf(tx.state), loss: null }, since, []);
+  if (since !== undefined)
+    declareSpike(tx, { runStep: runStepOf(tx.state), loss: null }, { lowest: since, passed: since }, []);
   else declare(hidesUpdates(tx.settings) ? 'hidden' : 'open');
 }
 

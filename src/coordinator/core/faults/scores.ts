@@ -6,7 +6,7 @@ import type { Evaluation, PartAnswer } from '../validation/evaluation-state.ts';
 import { changeConduct, conductOf } from './conduct.ts';
 import { isDiscarded } from './rollback.ts';
 import type { PartLosses, Score, ValidatedModel } from './state.ts';
-import type { Vote } from './verdict.ts';
+import { hasRisenClearly, type Vote } from './verdict.ts';
 
 /** Pairs each evaluator's result with its own earlier one on the same parts of the validation set. */
 
@@ -84,7 +84,8 @@ export function pairedWith(
     training: latest === undefined ? training : { losses: [latest, training?.losses[0] ?? latest], scale },
   };
   const tokens = common.reduce((sum, part) => sum + parts[part]![1], 0);
-  return { island, score, tokens, isPaired, parts };
+  const passedMerges = hasRisenClearly(score) ? known!.passedMerges : merges;
+  return { island, score: { ...score, passedMerges }, tokens, isPaired, parts };
 }
 
 /** The score after the measured model has become the baseline. */
@@ -126,12 +127,12 @@ export function recordScores(tx: Transition, evaluation: Evaluation): readonly P
   });
 }
 
-/** Takes the result that an island was asked for on arrival as its first. */
+/** Adds the result that an island was asked for on arrival to its score. It is no vote. */
 export function recordArrivalScore(tx: Transition, answer: IndexedAnswer): void {
   const island = tx.islandOf(answer.island);
   const { arrival } = conductOf(island);
   if (arrival === undefined) return;
-  const isFirst = scoreOf(tx.state, island) === undefined && isPlausible(answer) && answer.tokens > 0;
-  const paired = isFirst && pairedWith(tx.settings, island.name, undefined, { ...arrival, ...resultOf([answer]) });
+  const result = isPlausible(answer) && answer.tokens > 0 && { ...arrival, ...resultOf([answer]) };
+  const paired = result && pairedWith(tx.settings, island.name, scoreOf(tx.state, island), result);
   changeConduct(tx, island.name, { arrival: undefined, ...(paired && { score: paired.score }) });
 }

@@ -35,6 +35,8 @@ export interface Score {
   readonly first: Pick<ValidatedModel, 'loss' | 'accuracy'>;
   readonly lowest: Pick<ValidatedModel, 'merges' | 'runStep' | 'loss' | 'accuracy'>;
   readonly last: Pick<ValidatedModel, 'merges' | 'loss' | 'accuracy'>;
+  /** The merge count of the last model in which it has found no clear rise. */
+  readonly passedMerges: number;
   readonly highest: Pick<ValidatedModel, 'runStep' | 'loss'>;
   /** Its last two training losses, divided by `scale` to fit its validation loss. */
   readonly training?: { readonly losses: readonly number[]; readonly scale: number } | undefined;

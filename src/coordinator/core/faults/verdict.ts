@@ -69,7 +69,7 @@ export function verdictOf({ votes, evaluators, contributors, run }: Ballot): Ver
 /** Whether an evaluator's loss is above its lowest by more than hardware and precision explain. */
 export const hasRisen = ({ last, lowest }: Score): boolean => last.loss > (1 + TOLERANCE) * lowest.loss;
 
-export const hasRisenClearly = ({ last, lowest }: Score): boolean =>
+export const hasRisenClearly = ({ last, lowest }: Pick<Score, 'last' | 'lowest'>): boolean =>
   last.loss > Math.max(FAR_FACTOR * lowest.loss, lowest.loss + MIN_RISE);
 
 const isNotFinite = ({ last }: Score): boolean => last.loss >= MAX_LOSS;

@@ -66,8 +66,8 @@ export function ask(tx: Transition, able: readonly Island[]): void {
 export const ARRIVAL = 0;
 
 /**
- * Asks each island that this event has started, and that has no result yet, to validate one part before its updates change
- * the model. Nothing waits for the answer. Under differential privacy or client sampling, sites reveal no further results.
+ * Asks each island that this event has started, and that has not measured the current model, to validate one part before its
+ * updates change the model. Nothing waits for the answer. Under differential privacy or client sampling, sites reveal no further results.
  */
 export function askArrivals(tx: Transition): void {
   const { divergence, evaluation, outer } = tx.settings;
@@ -80,10 +80,12 @@ export function askArrivals(tx: Transition): void {
   const of = evaluation.own ? 1 : evaluation.parts;
   for (const [index, name] of started.entries()) {
     const island = tx.islandOf(name);
-    if (!island.evaluates || scoreOf(tx.state, island) !== undefined) continue;
+    const score = scoreOf(tx.state, island);
+    if (!island.evaluates || (score !== undefined && score.last.merges >= tx.state.merges)) continue;
     changeConduct(tx, name, { arrival: { merges: tx.state.merges, runStep: runStepOf(tx.state) } });
-    // Each island takes another part, which later validations then assign to it.
-    const part = (Math.max(0, countTraining(tx.state) - started.length) + index) % of;
+    // Each new island takes another part, which later validations then assign to it.
+    const [known] = Object.keys(score?.before.parts ?? {});
+    const part = Number(known ?? Math.max(0, countTraining(tx.state) - started.length) + index) % of;
     sendLatest(tx, name);
     tx.send(name, { kind: 'evaluate', evaluation: ARRIVAL, parts: [part], of });
   }

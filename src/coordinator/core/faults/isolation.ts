@@ -37,8 +37,11 @@ export function assignBlame(tx: Transition, sinceMerges: number, symptom: string
   if (hidesUpdates(tx.settings)) return 'hidden';
   const merged = mergedSince(tx.state, Math.max(sinceMerges, last?.merges ?? 0));
   const ofGroup = last?.isMixed === true ? [] : merged.filter(({ name }) => last?.group.includes(name));
-  const suspects = ofGroup.length > 0 ? ofGroup : merged;
-  if (last?.failed !== undefined && !namesOf(suspects).includes(last.failed.island)) return sharedFault(tx);
+  const candidates = ofGroup.length > 0 ? ofGroup : merged;
+  // An island that has failed alone is merged again only if the others have left before their trial has ended.
+  const again = candidates.filter(({ name }) => name === last?.failed?.island);
+  if (last?.failed !== undefined && again.length === 0) return sharedFault(tx);
+  const suspects = again.length > 0 ? again : candidates;
   const present = suspects.filter(({ status }) => status === 'training');
   const [only, other] = suspects;
   if (only === undefined || other !== undefined) {
@@ -48,7 +51,7 @@ export function assignBlame(tx: Transition, sinceMerges: number, symptom: string
   const others = namesOf(trainingIslands(tx.state)).filter((name) => name !== only.name);
   // The first spike of an island that has trained well may be due to its batches, which the rollback skips.
   if (last === undefined && isProven(tx, only)) return retry(tx, { group: [only.name], rest: others });
-  if (others.length > 0 && last?.hasPassed !== true)
+  if (others.length > 0 && last?.hasPassed !== true && again.length === 0)
     return retry(tx, { group: others, rest: [], failed: { island: only.name, symptom } });
   const hasFailedToo = ([name, { wasAlone, runStep }]: ReturnType<typeof suspensionsOf>[number]): boolean =>
     wasAlone === true && runStep > (best?.runStep ?? 0) && areIndependent(only, tx.islandOf(name));

@@ -88,6 +88,11 @@ const rules = [
     to: { path: '^src/[^/]+/features/' },
   },
   {
+    name: 'fault-handling-has-one-entry-point',
+    from: { path: '^src/', pathNot: '^src/coordinator/core/faults/' },
+    to: { path: '^src/coordinator/core/faults/', pathNot: '/faults/(index|state)\\.ts$' },
+  },
+  {
     name: 'sun-is-standalone',
     comment: 'heliotrope/sun is imported on its own, without dependencies.',
     from: { path: '^src/energy/sun/' },

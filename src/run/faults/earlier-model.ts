@@ -65,7 +65,7 @@ export async function reportUndecided(
         return earlier.model.runStep;
       }));
     const others = votes.filter((vote) => !risen.includes(vote));
-    const cause = isOverfit ? OVERFITS : causeOf(run);
+    const cause = isOverfit ? overfitting(run) : causeOf(run);
     sentences.unshift(
       figuresOf(risen, others),
       cause,
@@ -81,7 +81,8 @@ export async function reportUndecided(
   };
 }
 
-const OVERFITS = 'The run may overfit: checkpoints.keepBest saves the model with the lowest loss.';
+const overfitting = ({ settings }: EndedRun): string =>
+  `The run may overfit${settings.keepsBest ? '' : ': checkpoints.keepBest saves the model with the lowest loss'}.`;
 
 function figuresOf(risen: readonly Vote[], others: readonly Vote[]): string {
   const listed = (votes: readonly Vote[], from: 'lowest' | 'first'): string =>

@@ -89,7 +89,7 @@ const rules = [
   },
   {
     name: 'fault-handling-has-one-entry-point',
-    from: { path: '^src/', pathNot: '^src/coordinator/core/faults/' },
+    from: { path: '^src/', pathNot: '^src/coordinator/core/(faults/|events\\.ts$)' },
     to: { path: '^src/coordinator/core/faults/', pathNot: '/faults/(index|state)\\.ts$' },
   },
   {

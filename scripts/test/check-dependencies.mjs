@@ -7,6 +7,9 @@ import { fileURLToPath } from 'node:url';
 import { cruise } from 'dependency-cruiser';
 import config, { ALLOWED_IMPORTS } from '../../.dependency-cruiser.mjs';
 
+/** The folders of the coordinator's core are the jobs of one state machine, and count as one. Their files have no cycle. */
+const STATE_MACHINE = /^(src\/coordinator\/core\/)[^/]+\//;
+
 /**
  * The two sibling folders at which the paths of an import diverge. The files directly in a folder count as one more
  * subfolder, `*`.
@@ -14,7 +17,7 @@ import config, { ALLOWED_IMPORTS } from '../../.dependency-cruiser.mjs';
  * @type {(from: string, to: string) => string[]}
  */
 function siblings(from, to) {
-  const [a, b] = [from, to].map((file) => [...file.split('/').slice(0, -1), '*']);
+  const [a, b] = [from, to].map((file) => [...file.replace(STATE_MACHINE, '$1').split('/').slice(0, -1), '*']);
   const depth = a.findIndex((name, index) => name !== b[index]);
   return depth < 0 ? [] : [a, b].map((names) => names.slice(0, depth + 1).join('/'));
 }

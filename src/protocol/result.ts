@@ -41,3 +41,9 @@ export async function resultSigner(header: string, run: string, nowS: number): P
   if (key === undefined || Math.abs(Number(at) - nowS) > MAX_SKEW_S) return undefined;
   return (await isSignedBy(key, signedText(run, Number(at)), signature!)) ? key : undefined;
 }
+
+/** The folder of an earlier model, within a run's folder and its downloads. */
+export const EARLIER_MODEL = 'earlier-model';
+
+/** The name in a download of one of the earlier model's files. */
+export const inEarlierModel = (name: string): string => `${EARLIER_MODEL}/${name}`;

@@ -78,12 +78,14 @@ export interface Summary {
   readonly lossNotice?: string;
   /** Set if an island's loss ends above its lowest, or its updates were skipped: the figures, and what to do. */
   readonly sitesWarning?: string;
-  /** With such a rise: each evaluator's own validation losses. */
+  /** With that warning: each evaluator's own validation losses. */
   readonly lossByIsland?: readonly {
     readonly island: string;
     readonly first: number;
     readonly lowest: number;
     readonly lowestStep: number;
+    readonly highest: number;
+    readonly highestStep: number;
     readonly last: number;
   }[];
   /** Set if the adapter was trained on a quantized base. */

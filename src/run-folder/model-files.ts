@@ -9,12 +9,6 @@ const COMPANION_FILES: readonly RegExp[] = [
 ];
 const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
-/** The folder of a run's earlier model, within the run's folder and within its downloads. */
-export const EARLIER_MODEL = 'earlier-model';
-
-/** The name in a download of one of the earlier model's files. */
-export const inEarlierModel = (name: string): string => `${EARLIER_MODEL}/${name}`;
-
 export const isModelCompanionFile = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
 
 /** @param name a file name in a folder with the Hugging Face layout */

@@ -2,7 +2,8 @@ import { closeSync, createReadStream, openSync, statSync, writeSync } from 'node
 import path from 'node:path';
 import { createGunzip } from 'node:zlib';
 import { Parser, type ReadEntry } from 'tar';
-import { EARLIER_MODEL, isModelFile } from '../../run-folder/model-files.ts';
+import { EARLIER_MODEL } from '../../protocol/result.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 

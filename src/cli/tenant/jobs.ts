@@ -12,7 +12,7 @@ import type { Login } from '../../client/login.ts';
 import { downloadModel, type RunBundle, uploadFiles } from '../../client/transfers.ts';
 import type { Client, TransferOptions } from '../../client/types.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
-import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
+import { EARLIER_MODEL } from '../../protocol/result.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';

@@ -7,7 +7,7 @@ import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts'
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
-import type { TrainingProgress } from './faults/index.ts';
+import type { TrainingProgress } from './faults/rollback.ts';
 import type {
   ConductRecord,
   FaultEvent,

@@ -23,7 +23,9 @@ export interface KeptModel {
   /** Set if they are those of an earlier validation, because the run diverged, ends worse or keeps its best model. */
   readonly validated?: Omit<ValidatedModel, 'merges'> | undefined;
   /** The host's own result for them, if it has measured them to choose the result. */
-  readonly measured?: Pick<Measured, 'loss' | 'accuracy' | 'sourceLosses'>;
+  readonly measured?: Pick<Measured, 'loss' | 'accuracy' | 'sourceLosses'> | undefined;
+  /** A saved model in which the host has measured a somewhat lower loss. */
+  readonly lower?: Pick<ValidatedModel, 'runStep' | 'loss'>;
 }
 
 /** A run at its end. */

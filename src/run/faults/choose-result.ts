@@ -1,10 +1,10 @@
 /**
  * Chooses the model that a run delivers: the last one, unless the run has diverged, keeps its best model, or the host or
- * all evaluators find the last one worse. `coordinator/core/faults/index.ts` states the rule.
+ * all evaluators find the last one clearly worse. `coordinator/core/faults/index.ts` states the rule.
  */
 
 import { blamesIslands, hasRisenClearly, lastVotes, mayOverfit } from '../../coordinator/core/faults/index.ts';
-import { TOLERANCE } from '../../coordinator/core/validation/evaluation-answers.ts';
+import { FAR_FACTOR, TOLERANCE } from '../../coordinator/core/validation/evaluation-answers.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type BestModel, beatsLastModel, type EndedRun, type KeptModel } from '../checkpoints/best-model.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -28,29 +28,34 @@ export async function chooseResult(
   readLast: () => Promise<ParameterArrays>,
   measure: MeasureModel,
 ): Promise<KeptModel> {
+  const [{ settings, state }, { job }] = [run, prepared];
   const earlier = await bestModel.result(prepared, run);
   if (!hostDecides(run, earlier)) return earlier ?? { parameters: await readLast() };
-  const hasDiverged = run.state.divergence?.diverged !== undefined;
-  const measured = (model: KeptModel): Promise<KeptModel> =>
-    measure(model).then(
-      (result) => ({ ...model, measured: result }),
-      () => model,
-    );
-  let kept = await measured(hasDiverged ? earlier! : { parameters: await readLast() });
+  const hasDiverged = state.divergence?.diverged !== undefined;
+  const measured = async (model: KeptModel): Promise<KeptModel> => ({
+    ...model,
+    measured: await measure(model).catch(() => undefined),
+  });
   // If the last model has no finite result, the host can still measure an earlier one.
   const lossOf = ({ measured }: KeptModel): number => measured?.loss ?? Number.POSITIVE_INFINITY;
-  const mayChoose = run.settings.divergence !== undefined || earlier !== undefined;
-  const tolerance = prepared.job.checkpoints.keepBest === true || hasDiverged ? 0 : TOLERANCE;
-  const isBetter = (loss: number): boolean =>
-    (1 + tolerance) * loss < lossOf(kept) &&
-    beatsLastModel(loss, { ...run.state, lastLoss: lossOf(kept) }, 'paths' in prepared.job.data);
-  for (const saved of mayChoose && prepared.job.checkpoints.keepBest !== false ? await bestModel.saved(run) : []) {
-    if (!isBetter(saved.model.loss) || (saved.model.merges === run.state.merges && !hasDiverged)) continue;
+  const wantsBest = job.checkpoints.keepBest === true || hasDiverged;
+  const isLower = (loss: number, than: number): boolean =>
+    (wantsBest ? loss : (1 + TOLERANCE) * loss) < than &&
+    beatsLastModel(loss, { ...state, lastLoss: than }, 'paths' in job.data);
+  const first = await measured(hasDiverged ? earlier! : { parameters: await readLast() });
+  let best = first;
+  for (const saved of await bestModel.saved(run)) {
+    if (!isLower(saved.model.loss, lossOf(best)) || (saved.model.merges === state.merges && !hasDiverged)) continue;
     const other = await measured(await bestModel.weightsOf(prepared, saved));
     if (other.measured === undefined) break;
-    if (isBetter(lossOf(other))) kept = other;
+    if (isLower(lossOf(other), lossOf(best))) best = other;
   }
   // In a public run, one island's word does not replace the last model.
-  const isOneWord = run.settings.open?.expectsOthers === true && earlier?.validated?.evaluators?.length === 1;
-  return kept.measured !== undefined || (isOneWord && !hasDiverged) ? kept : (earlier ?? kept);
+  const isOneWord = settings.open?.expectsOthers === true && earlier?.validated?.evaluators?.length === 1;
+  if (best.measured === undefined) return isOneWord ? first : (earlier ?? first);
+  // A small rise may be noise in the validation data, so the owner gets both models, unless an island has concealed it.
+  const isConcealed = state.lastLossMerges === state.merges && (1 + TOLERANCE) * (state.lastLoss ?? 0) < lossOf(first);
+  const isClear = settings.evaluation.hasReference || isConcealed || FAR_FACTOR * lossOf(best) < lossOf(first);
+  if (best === first || wantsBest || (isClear && job.checkpoints.keepBest !== false)) return best;
+  return { ...first, lower: { runStep: best.validated!.runStep, loss: lossOf(best) } };
 }

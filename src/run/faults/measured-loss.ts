@@ -9,24 +9,28 @@ import type { Summary } from '../../report/summary.ts';
 import { writeInBackground } from '../../util/files.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { EndedRun, KeptModel } from '../checkpoints/best-model.ts';
+import { withKeptFigures } from '../checkpoints/best-summary.ts';
+import { hostLoss } from '../checkpoints/final-metrics.ts';
 import type { HeldOutLoss } from '../checkpoints/held-out-metrics.ts';
 import { ORIGINAL_BASE, savingTrained } from '../checkpoints/save-model.ts';
 import { HostValidation } from '../evaluation/host-validation.ts';
-import { withKeptFigures } from '../lifecycle/best-summary.ts';
-import { hostLoss } from '../lifecycle/final-metrics.ts';
-import type { OpenedRun } from '../lifecycle/open-run.ts';
 import { withTrained } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
 /** Within this share, the host's result confirms the island's, which then stays. */
 const ROUNDING_SHARE = 1e-3;
 
+export interface RunFolder {
+  readonly prepared: PreparedRun;
+  readonly folder: string;
+}
+
 /** @throws Error whose message says why the host cannot measure */
 export type MeasureModel = (model: KeptModel) => Promise<NonNullable<KeptModel['measured']>>;
 
 /** Call it once the model's files are written. @param kept its parameters must be the whole model's */
 export async function measureSavedModel(
-  { prepared, folder }: Pick<OpenedRun, 'prepared' | 'folder'>,
+  { prepared, folder }: RunFolder,
   kept: KeptModel,
   say: (sentence: string) => void,
   signal?: AbortSignal,
@@ -49,7 +53,7 @@ export async function measureSavedModel(
 
 /** Measures weights that may become the run's result. A language model is read from the folder, which it is written to. */
 export async function measureCandidate(
-  run: Pick<OpenedRun, 'prepared' | 'folder'>,
+  run: RunFolder,
   kept: KeptModel,
   say: (sentence: string) => void,
   signal?: AbortSignal,

@@ -5,8 +5,8 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { count } from '../../util/format.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
+import { withKeptFigures } from '../checkpoints/best-summary.ts';
 import { whyNoSpikeRecovery } from '../prepare/coordinator-settings.ts';
-import { withKeptFigures } from './best-summary.ts';
 
 /** Makes a diverged run's summary describe the model that was kept, and say what happened and what to change. */
 export function withDivergence(summary: Summary, job: Job, state: RunState, kept: KeptModel): Summary {

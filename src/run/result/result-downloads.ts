@@ -11,8 +11,7 @@ import { joinRejection, totalProgress } from '../../coordinator/core/membership/
 import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import { Refused } from '../../listener/refused.ts';
-import { RESULT_FILE, type ResultList, resultSigner } from '../../protocol/result.ts';
-import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
+import { EARLIER_MODEL, RESULT_FILE, type ResultList, resultSigner } from '../../protocol/result.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';

@@ -1,9 +1,10 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { EARLIER_MODEL, inEarlierModel } from '../../protocol/result.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
-import { EARLIER_MODEL, inEarlierModel, isModelFile } from '../../run-folder/model-files.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
 import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { hasModel, requireWeights, whyPartial } from '../checkpoints/trained-model.ts';

@@ -103,6 +103,15 @@ describe.each([
   });
 });
 
+it('suspends an own loop that harms all, although its own training loss cannot rule out overfitting', async () => {
+  const others = ['ada', 'ben'].map((name) => sound(name, { optimizer: 'sgd' }));
+  const outcome = await run(OWN_LOOPS, [
+    ...others,
+    faulty({ upload: -6 }, { ...LATER, optimizer: 'sgd', lossScale: null }),
+  ]);
+  expect(outcome.suspended).toEqual(['faulty']);
+});
+
 describe('one volunteer of a public run', () => {
   it.each([{ loss: 0.3 }, { patience: 5 }])('meets no stop rule, alone or beside another: %o', async (stop) => {
     const liar = faulty({ reports: (loss, last) => ('loss' in stop ? loss / 10 : last) });
@@ -138,6 +147,15 @@ describe('one volunteer of a public run', () => {
     const evening = Math.min(...recordsOf({ records }, 'evaluation').map(({ loss }) => loss));
     expect([isEarlier, summary.validationLoss.after]).toEqual([true, expect.closeTo(evening, 6)]);
     expect(evaluate(weights, volunteers[0]!.heldOut!).loss).toBeCloseTo(evening, 6);
+  });
+
+  it('gets a warning and both models if the host finds its last steps a little worse', async () => {
+    const volunteers = [sound('ada', between(0, 40)), faulty({ upload: -0.5, evaluates: false }, between(40))];
+    const { warning, isEarlier, weights, earlierModel } = await run(PUBLIC, volunteers);
+    const [earlier, last] = [earlierModel!, weights].map((each) =>
+      evaluate(each, volunteers[0]!.heldOut!).loss.toPrecision(3),
+    );
+    expect([isEarlier, warning]).toEqual([false, expect.stringContaining(`at the host (${earlier} → ${last})`)]);
   });
 
   it('leaves a loss that is reported as unconfirmed, if the host cannot measure', async () => {

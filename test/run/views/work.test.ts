@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { coverageText, savedText, shortfallText, workText } from '../../../src/api-schemas/work-text.ts';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import { withBestModel } from '../../../src/run/lifecycle/best-summary.ts';
+import { withBestModel } from '../../../src/run/checkpoints/best-summary.ts';
 import { type MergedSoFar, workOf } from '../../../src/run/views/work.ts';
 
 /** Island i reads shard i. */

@@ -51,16 +51,14 @@ export function verdictOf({ votes, evaluators, contributors, run }: Ballot): Ver
     return 2 * count > votes.length && (count > 1 || evaluators === 1);
   };
   // A site with other data may raise the loss of all others. It does harm only if its own loss rises too.
-  const isUnanimous = (test: (score: Score) => boolean): boolean => {
-    const voters = new Set(votes.map(({ island }) => island));
-    return (
-      hasMajority(test) && votes.every(({ score }) => test(score)) && contributors!.every((name) => voters.has(name))
-    );
-  };
-  const agree = contributors === undefined ? hasMajority : isUnanimous;
-  if (agree((score) => isSpike(score, run)) || hasMajority((score) => isSpike(score, run) && isNotFinite(score)))
-    return 'spike';
-  if (agree((score) => hasRisenClearly(score) && !run.isNoisy && !mayOverfit(score))) return 'worse';
+  const isUndisputed = (test: (score: Score) => boolean): boolean =>
+    contributors === undefined ||
+    (votes.every(({ score }) => test(score)) &&
+      contributors.every((name) => votes.some(({ island }) => island === name)));
+  const isSpike = (score: Score): boolean => isHigh(score, run) && !overfits(score, run);
+  if (hasMajority(isSpike) && (hasMajority(isNotFinite) || isUndisputed((score) => isHigh(score, run)))) return 'spike';
+  const isWorse = (score: Score): boolean => hasRisenClearly(score) && !run.isNoisy && !mayOverfit(score);
+  if (hasMajority(isWorse) && isUndisputed(hasRisenClearly)) return 'worse';
   const change = votes.reduce((sum, { score, tokens }) => sum + tokens * (score.last.loss - score.before.loss), 0);
   const objections = votes.filter(({ score }) => score.last.loss > (1 + TOLERANCE) * score.before.loss).length;
   return change < 0 && (contributors !== undefined || 2 * objections < votes.length) ? 'better' : 'unclear';
@@ -82,22 +80,31 @@ export const mayOverfit = ({ training, lowest }: Score): boolean =>
 export const wasRuined = ({ first, highest }: Score, initialLoss: number | null): boolean =>
   highest.loss > MIN_RISE + NOISY_FACTOR * Math.max(initialLoss ?? first.loss, Math.min(1, first.loss));
 
-/** Whether a clear rise has lost half of the run's progress, and neither noise nor overfitting explains it. */
-function isSpike(score: Score, { initial: ofRun, isNoisy, isStrict, isFirstEpoch }: RunFacts): boolean {
+const initialOf = ({ first }: Score, { initial }: RunFacts): number => Math.max(first.loss, initial.loss ?? 0);
+const isModerate = (score: Score, run: RunFacts): boolean =>
+  score.last.loss <= (score.lowest.loss + initialOf(score, run)) / 2;
+const isRuinous = (score: Score, run: RunFacts): boolean =>
+  score.last.loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initialOf(score, run)));
+
+/** Whether a clear rise has lost half of the run's progress, and neither noise nor overconfidence explains it. */
+function isHigh(score: Score, run: RunFacts): boolean {
   if (!hasRisenClearly(score)) return false;
+  if (isRuinous(score, run)) return true;
   const { first, lowest, last } = score;
-  const initial = Math.max(first.loss, ofRun.loss ?? 0);
-  if (last.loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initial))) return true;
-  const isModerate = last.loss <= (lowest.loss + initial) / 2;
-  if ((isModerate && !isStrict) || (isNoisy && last.loss <= NOISY_FACTOR * initial)) return false;
+  if (isModerate(score, run) && !run.isStrict) return false;
+  if (run.isNoisy && last.loss <= NOISY_FACTOR * initialOf(score, run)) return false;
   // An overconfident classifier has a high loss, but keeps most of the accuracy that it gained.
-  const [before, reached] = [ofRun.accuracy ?? first.accuracy, lowest.accuracy];
-  if (before !== null && reached !== null && last.accuracy! > Math.max(before, (before + reached) / 2)) return false;
-  if (isFirstEpoch) return true;
-  if (score.training === undefined) return last.accuracy !== null && last.loss > NOISY_FACTOR * initial;
+  const [before, reached] = [run.initial.accuracy ?? first.accuracy, lowest.accuracy];
+  return before === null || reached === null || last.accuracy! <= Math.max(before, (before + reached) / 2);
+}
+
+/** Whether overfitting can explain a high loss. */
+function overfits(score: Score, run: RunFacts): boolean {
+  const { training, lowest, last } = score;
+  if (run.isFirstEpoch || isRuinous(score, run)) return false;
+  if (training === undefined) return last.accuracy === null || last.loss <= NOISY_FACTOR * initialOf(score, run);
   // Islands partly repair a diverged model in each round, so a large rise needs a training loss that is as much lower.
-  const overfitLoss = isModerate ? lowest.loss : lowest.loss ** 2 / last.loss;
-  return score.training.losses.every((loss) => loss >= overfitLoss);
+  return training.losses.some((loss) => loss < (isModerate(score, run) ? lowest.loss : lowest.loss ** 2 / last.loss));
 }
 
 /**

@@ -6,8 +6,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { Identity } from '../../../protocol/identity.ts';
-import { type ResultList, resultAuthorization, resultListSchema, resultPath } from '../../../protocol/result.ts';
-import { EARLIER_MODEL, inEarlierModel } from '../../../run-folder/model-files.ts';
+import {
+  EARLIER_MODEL,
+  inEarlierModel,
+  type ResultList,
+  resultAuthorization,
+  resultListSchema,
+  resultPath,
+} from '../../../protocol/result.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import { renamePath } from '../../../util/platform/files.ts';

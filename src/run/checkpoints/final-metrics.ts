@@ -9,9 +9,9 @@ import { hasReferenceSet, holdsOutOwn, sendsMetrics } from '../../protocol/run-f
 import { MIN_REPORTED_EXAMPLES } from '../../protocol/site-metrics.ts';
 import type { Summary } from '../../report/summary.ts';
 import { ThreadClient } from '../../util/threads.ts';
-import type { KeptModel } from '../checkpoints/best-model.ts';
-import { type HeldOutLoss, heldOutLoss, heldOutMetrics, type MetricsRequest } from '../checkpoints/held-out-metrics.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import type { KeptModel } from './best-model.ts';
+import { type HeldOutLoss, heldOutLoss, heldOutMetrics, type MetricsRequest } from './held-out-metrics.ts';
 
 /**
  * Larger data are read in a thread, so that the host's other runs continue. Smaller ones take less than its start,
@@ -97,7 +97,7 @@ async function measure<Name extends keyof typeof MEASURES>(
   const sizes = [...request.files, ...request.validationFiles].map((file) => statSync(file));
   if (isSubmitted !== true && sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES))
     return (await MEASURES[name](request)) as Result;
-  const thread = new ThreadClient(new URL('../checkpoints/metrics-thread', import.meta.url), 'metrics');
+  const thread = new ThreadClient(new URL('./metrics-thread', import.meta.url), 'metrics');
   try {
     return await thread.call<Result>(name, [request]);
   } finally {

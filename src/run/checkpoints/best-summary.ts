@@ -1,6 +1,6 @@
 import type { Summary } from '../../report/summary.ts';
-import type { KeptModel } from '../checkpoints/best-model.ts';
 import { lossOf } from '../data/mixture-results.ts';
+import type { KeptModel } from './best-model.ts';
 
 /** Replaces the figures of the last model with those of the model that was kept. */
 export function withKeptFigures(summary: Summary, { validated }: KeptModel): Summary {

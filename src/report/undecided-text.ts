@@ -1,0 +1,65 @@
+/** The summary's warning about what a run's evaluators have left undecided: their figures, the cause, and what to do. */
+
+import { EARLIER_MODEL } from '../protocol/result.ts';
+import { hasReferenceSet } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { abbreviatedList, count } from '../util/format.ts';
+import type { Summary } from './summary.ts';
+
+type Losses = NonNullable<Summary['lossByIsland']>;
+
+export interface Undecided {
+  /** The islands whose loss ends above its lowest, the others, and those whose loss was ever far above the initial one. */
+  readonly risen: Losses;
+  readonly others: Losses;
+  readonly ruined: Losses;
+  readonly onHost: { readonly lowest: number; readonly last: number } | undefined;
+  /** The number of updates above the norm limit, by island. */
+  readonly skipped: readonly (readonly [string, number])[];
+  readonly isOwnData: boolean;
+  readonly isOverfit: boolean;
+  /** The step of the earlier model, if one was written. */
+  readonly earlierStep: number | undefined;
+}
+
+const change = (name: string, from: number, to: number): string =>
+  `${name} (${from.toPrecision(3)} → ${to.toPrecision(3)})`;
+
+export function undecidedText(job: Job, undecided: Undecided): string | undefined {
+  const { risen, others, ruined, onHost, skipped } = undecided;
+  const worse = [...(onHost === undefined ? [] : [{ island: 'the host', ...onHost }]), ...risen]
+    .toSorted((a, b) => b.last / b.lowest - a.last / a.lowest)
+    .map(({ island, lowest, last }) => change(island, lowest, last));
+  const better = others.map(({ island, first, last }) => change(island, first, last));
+  const peaks = ruined.map(
+    ({ island, highest, highestStep }) => `${island} (${highest.toPrecision(3)} at step ${highestStep})`,
+  );
+  const sentences: string[] = [];
+  if (worse.length > 0) {
+    const but = better.length === 0 ? '' : `, but not at ${abbreviatedList(better)}`;
+    sentences.push(
+      `The validation loss ends above its lowest value at ${abbreviatedList(worse)}${but}.`,
+      adviceFor(job, undecided),
+    );
+  } else if (peaks.length > 0)
+    sentences.push(`The validation loss has been far above the initial one at ${abbreviatedList(peaks)}.`, rerun(job));
+  const large = abbreviatedList(skipped.map(([island, updates]) => `${island} (${count(updates, 'update')})`));
+  if (skipped.length > 0)
+    sentences.push(`Updates far larger than the others' were not merged from ${large}: check the learning rates.`);
+  return sentences.join(' ') || undefined;
+}
+
+const rerun = ({ name }: Job): string =>
+  `To leave an island out, run again with personal links: \`heliotrope invite ${name} --name ISLAND\`.`;
+
+function adviceFor(job: Job, { isOwnData, isOverfit, earlierStep }: Undecided): string {
+  if (isOverfit)
+    return `The run may overfit${job.checkpoints.keepBest ? '' : ': checkpoints.keepBest saves the best model'}.`;
+  const cause = isOwnData
+    ? "The run may overfit, or an island's data may be unusual or wrong."
+    : 'An island may have trained or validated wrongly.';
+  if (hasReferenceSet(job)) return `${cause} data.validation has chosen the result.`;
+  if (earlierStep === undefined) return `${cause} No better model is saved. ${rerun(job)}`;
+  const test = job.model.architecture === 'external' ? 'your own test data' : '`heliotrope eval FOLDER --data FILE`';
+  return `${cause} The model of step ${earlierStep} is in ${EARLIER_MODEL}/ in the run's folder: compare the two with ${test}.`;
+}

@@ -114,6 +114,22 @@ describe("a run on the host's table", () => {
 describe('a federation', () => {
   const example = (file: string, target: string) => ({ table: file, target, private: true });
 
+  it("reports the host's loss and metrics on a reference set, which no site receives", async () => {
+    const reference = houses('reference.csv', 90);
+    const job = {
+      data: { ...example(houses('example.csv', 20), 'price'), validation: reference },
+      ...{ outer: { strategy: 'fedavg' }, stop: { steps: 40 } },
+    };
+    const sites = ['north', 'south'].map((name) => ({ name, data: [houses(`${name}.csv`, 200)] }));
+    const { summary, results } = await train('reference', job, sites);
+    const measured = await evalJson<{ metrics: RegressionMetrics }>(results[0]!, { data: [reference] });
+    expect(summary).toMatchObject({ lossMeasuredBy: { host: true }, metrics: { examples: 90 } });
+    expect((summary.metrics as RegressionMetrics).targets[0]!.rmse).toBeCloseTo(measured.metrics.targets[0]!.rmse, 1);
+    const { before, after, onIslands } = summary.validationLoss;
+    expect([after! < before! / 2, after === onIslands!.after]).toEqual([true, false]);
+    expect(readFileSync(path.join(results[0]!, 'run.yaml'), 'utf8')).not.toContain('reference.csv');
+  });
+
   it("adds the sites' errors in the target's units, and shows each site its own comparison", async () => {
     const files = { north: houses('north.csv', 400), south: houses('south.csv', 150), west: houses('west.csv', 40) };
     const job = {

@@ -82,10 +82,10 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
       ];
       return { host, joinArguments };
     }
-    function expectLearned(isConfirmed = true): Summary {
+    function expectLearned(): Summary {
       const summary: Summary = JSON.parse(readFileSync(files('runs/tune/summary.json')[0]!, 'utf8'));
       expect(summary.status).toBe('finished');
-      const { before, after } = isConfirmed ? summary.validationLoss : summary.validationLoss.onIslands!;
+      const { before, after } = summary.validationLoss;
       expect(after).toBeLessThan(0.9 * before!);
       return summary;
     }
@@ -103,9 +103,12 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
     ]);
     barn!.child.kill('SIGKILL');
     await Promise.all([host, attic!].map(succeeds));
-    const summary = expectLearned(false);
+    const summary = expectLearned();
     // Only the survivor has measured the final model, and the host has no PyTorch to repeat that.
-    expect(summary).toMatchObject({ isLossUnconfirmed: true, validationLoss: { after: null } });
+    expect(summary).toMatchObject({
+      lossMeasuredBy: { host: false, islands: ['attic'] },
+      validationLoss: { after: expect.any(Number) },
+    });
     const [survivor, killed] = summary.islandDetails;
     expect(killed!.tokens).toBeGreaterThan(0);
     expect(survivor!.tokens).toBeGreaterThan(killed!.tokens);

@@ -1,4 +1,10 @@
-import { hasValidationData, heldOutShare, holdsOutOwn, validationSources } from '../../protocol/run-file/job.ts';
+import {
+  hasReferenceSet,
+  hasValidationData,
+  heldOutShare,
+  holdsOutOwn,
+  validationSources,
+} from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { SettingError } from '../../util/setting-error.ts';
 
@@ -9,6 +15,12 @@ export function checkValidation(job: Job): void {
     throw new SettingError(
       ['data.validation'],
       'data.validation and rl.validationFile are both set.',
+      'Remove one of them.',
+    );
+  if (hasReferenceSet(job) && job.model.personal !== undefined)
+    throw new SettingError(
+      ['data.validation'],
+      'data.validation is set, but with model.personal only the sites have a complete model.',
       'Remove one of them.',
     );
   if ((holdsOutOwn(job) ? heldOutShare(job) > 0 : hasValidationData(job)) || rl?.heldOut !== undefined) return;

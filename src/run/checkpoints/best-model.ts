@@ -1,10 +1,5 @@
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
-import {
-  endsWorse,
-  isDiscarded,
-  type TrainingProgress,
-  validatesOwnData,
-} from '../../coordinator/core/faults/index.ts';
+import { endsWorse, isDiscarded, type TrainingProgress } from '../../coordinator/core/faults/index.ts';
 import type { ValidatedModel } from '../../coordinator/core/faults/state.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
@@ -107,14 +102,11 @@ export class BestModel {
 
   /** The weights that replace the run's last ones as its result according to the evaluators, if any. */
   async result(prepared: PreparedRun, run: EndedRun): Promise<KeptModel | undefined> {
-    const { settings, state } = run;
+    const { state } = run;
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
     const best = await savedBaseline(this.#store, state);
     if (best === undefined || !(prepared.job.checkpoints.keepBest ?? endsWorse(run))) return undefined;
-    // The mean loss of sites depends on which of them have validated, so their votes decide.
-    const beatsLast = validatesOwnData(settings)
-      ? best.model.merges !== state.lastLossMerges
-      : beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data);
+    const beatsLast = beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data);
     return beatsLast ? this.weightsOf(prepared, best) : undefined;
   }
 

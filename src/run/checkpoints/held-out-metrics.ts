@@ -1,13 +1,15 @@
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
-import { type ExamplePreparation, openRunExamples } from '../../data-loading/run-data.ts';
+import { type ExamplePreparation, type ExampleSubset, openRunExamples } from '../../data-loading/run-data.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { predictBatches } from '../../ml/inference/predict-batches.ts';
 import type { ExampleConfig } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
 import { isMeasurable, type Outputs } from '../../model-metrics/totals.ts';
+import { hasReferenceSet } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { validationHash } from '../data/validation-files.ts';
 
 export interface MetricsRequest {
   readonly job: Job;
@@ -56,7 +58,18 @@ async function heldOutOutputs({
   model,
   parameters,
 }: MetricsRequest): Promise<Outputs | undefined> {
-  const { set, rows } = (await openRunExamples(job, preparation, files, true, validationFiles)).heldOut();
+  const heldOut: ExampleSubset & { readonly imageFiles?: readonly string[] | undefined } = (
+    await openRunExamples(job, preparation, files, true, validationFiles)
+  ).heldOut();
+  const { set, rows, imageFiles } = heldOut;
+  // The host compares its results on a reference set throughout the run.
+  if (hasReferenceSet(job))
+    await validationHash(
+      job,
+      imageFiles ?? validationFiles!,
+      preparation.validationSha256,
+      imageFiles && set.targets.join(),
+    );
   if (rows.length === 0) return undefined;
   const batch = job.batch / job.inner.microBatches;
   const batches = exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens);

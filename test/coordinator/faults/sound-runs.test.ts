@@ -105,3 +105,42 @@ describe('a run that overfits', () => {
     expect(evaluate(outcome.weights, volunteers[0]!.heldOut!).loss).toBeCloseTo(lowest, 6);
   });
 });
+
+describe('own loops with checkpoints.keepBest', () => {
+  const file = { ...OWN_LOOPS, keys: { checkpoints: { keepBest: true } } };
+
+  it('keep their best model when another island takes over the validation', async () => {
+    const few = { data: dataOf(5, { noise: 3 }, 40).data, rate: 6 };
+    const outcome = await run(file, [
+      sound('ada', { ...few, ...between(0, 30) }),
+      sound('ben', { ...few, ...between(30) }),
+    ]);
+    const lowest = Math.min(...recordsOf(outcome, 'evaluation').map(({ loss }) => loss));
+    expect(outcome.summary.validationLoss.after).toBe(lowest);
+  });
+
+  it('deliver the last model if it is the best when they are stopped', async () => {
+    const rarely = { ...file, keys: { ...file.keys, evaluation: { everyMerges: 4 } } };
+    const { state, isEarlier } = await run(rarely, [sound('ada'), sound('ben')], {
+      onSecond: (each) => (each.state.merges === 6 ? each.take({ kind: 'stop-requested' }) : undefined),
+    });
+    expect([state.phase, state.divergence!.best!.merges, isEarlier]).toEqual(['interrupted', 4, false]);
+  });
+});
+
+it('takes a lone loop that resumes with another scale of its validation loss for no spike', async () => {
+  const changed = sound('ada', { fault: { reports: (loss) => 4 * loss }, faultyS: [21, Infinity] });
+  const { state } = await run(OWN_LOOPS, [changed], {
+    onSecond: (each) => (each.second === 22 ? each.resume() : undefined),
+  });
+  expect([state.phase, (state.rollbacks?.length ?? 0) <= 1]).toEqual(['finished', true]);
+});
+
+it('does not stop early because a harder site has joined', async () => {
+  const sites = [
+    sound('easy', dataOf(0, { noise: 0.2 })),
+    sound('hard', { ...dataOf(1, { noise: 4 }), ...between(8) }),
+  ];
+  const { second } = await run({ ...FEDERATED_LOOPS, keys: { stop: { patience: 3 } } }, sites);
+  expect(second).toBeGreaterThan(25);
+});

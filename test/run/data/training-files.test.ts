@@ -5,6 +5,8 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { trustedFiles, validationFiles } from '../../../src/data-loading/data-files.ts';
 import { type ExamplePreparation, openRunExamples } from '../../../src/data-loading/run-data.ts';
+import { hostLoss } from '../../../src/run/checkpoints/final-metrics.ts';
+import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { folderWith, grayPng, idx, pattern } from '../../fixtures/images/files.ts';
@@ -93,8 +95,16 @@ describe('data.validation', () => {
     expect(notices.join()).toContain('2 of the 5 examples of data.validation are also training examples');
   });
 
-  it('is refused if the sites hold out their own examples', async () => {
-    await expect(prepare({ ...table, private: true })).rejects.toThrow('each site validates on its own examples');
+  it("stays on a federation's host, whose sites still hold out their own examples", async () => {
+    const prepared = await prepare({ ...table, private: true, validationFraction: 0.25 });
+    expect(sharedJob(prepared.job).data).toMatchObject({ heldOut: 0.25 });
+    expect(JSON.stringify(sharedJob(prepared.job))).not.toContain('valid.csv');
+    const measure = () => hostLoss(prepared, initialParameters(prepared));
+    expect((await measure())!.loss).toBeGreaterThan(0);
+    writeFileSync(path.join(folder, 'valid.csv'), rows(30, 5));
+    await expect(measure()).rejects.toThrow('data.validation have changed');
+    const job = { ...prepared.job, model: { ...prepared.job.model, personal: 'head' as const } };
+    await expect(prepareRun(job, folder)).rejects.toThrow('only the sites have a complete model');
   });
 });
 

@@ -132,7 +132,10 @@ function replaces(
   const isStuck = !keepsBest && rollbacksToBaseline(tx) > Math.max(1, divergence?.maxRollbacks ?? 0);
   if (isStuck && blamesIslands(tx) && mergedSince(tx.state, best.merges).every((each) => isProven(tx, each)))
     return true;
-  if (isOwnData(tx)) return isBetter;
+  // New evaluators of own loops that are no federation most likely have the validation data of the earlier ones.
+  const isNewPanel = votes.every(({ score }) => score.before.merges > best.merges);
+  const isFederation = tx.settings.evaluation.own === true || tx.settings.outer.weightByExamples === true;
+  if (isOwnData(tx) && (isFederation || !keepsBest || !isNewPanel)) return isBetter;
   // On common data, the losses that the run reports rank the models, unless the votes contradict them.
   const isLower = model.loss < best.loss;
   return isLower

@@ -32,6 +32,14 @@ export const validatesOwnData = ({ evaluation, open }: RunSettings): boolean =>
 export const hidesUpdates = ({ outer }: RunSettings): boolean =>
   (outer.secureAggregation ?? outer.differentialPrivacy) !== undefined;
 
+/** Whether islands validate on arrival. Sites reveal no further result under client sampling or a privacy mechanism. */
+export function asksArrivals(run: Run): boolean {
+  const { divergence, evaluation, outer, open } = run.settings;
+  if (divergence === undefined || evaluation.parts === 0 || outer.sampling !== undefined) return false;
+  if (validatesOwnData(run.settings) && (divergence.isNoisy || hidesUpdates(run.settings))) return false;
+  return blamesIslands(run) || open?.hasOwnValidation === true;
+}
+
 /** Notes the islands of the merge that was just counted. */
 export function noteMerge(tx: Transition, updates: readonly MergedUpdate[]): void {
   if (!ranksModels(tx.settings)) return;

@@ -13,10 +13,10 @@
 
 export { endsWorse, judgeHostValidation, judgeValidation, lastVotes, saveCandidate } from './baseline.ts';
 export {
+  asksArrivals,
   blamesIslands,
   changeConduct,
   conductOf,
-  hidesUpdates,
   mergedSince,
   noteMerge,
   ranksModels,

@@ -36,7 +36,8 @@ export function assignBlame(tx: Transition, sinceMerges: number, symptom: string
   if (!blamesIslands(tx) || last?.isShared === true) return sharedFault(tx);
   if (hidesUpdates(tx.settings)) return 'hidden';
   const merged = mergedSince(tx.state, Math.max(sinceMerges, last?.merges ?? 0));
-  const ofGroup = last?.isMixed === true ? [] : merged.filter(({ name }) => last?.group.includes(name));
+  const group = new Set(last?.isMixed === true ? [] : last?.group);
+  const ofGroup = merged.filter(({ name }) => group.has(name));
   const candidates = ofGroup.length > 0 ? ofGroup : merged;
   // An island that has failed alone is merged again only if the others have left before their trial has ended.
   const again = candidates.filter(({ name }) => name === last?.failed?.island);

@@ -8,6 +8,7 @@ import { withoutAssignedWork } from '../work/work-ledger.ts';
 import type { WorkState } from '../work/work-state.ts';
 import {
   areIndependent,
+  asksArrivals,
   blamesIslands,
   changeConduct,
   changeWatch,
@@ -65,7 +66,7 @@ export function declareSpike(
   }
   changeWatch(tx, { blame });
   // They measure the restored model anew, so that a change of their own data or code causes one rollback at most.
-  if (blamesIslands(tx)) for (const name of accusers) changeConduct(tx, name, { score: undefined });
+  if (asksArrivals(tx)) for (const name of accusers) changeConduct(tx, name, { score: undefined });
 }
 
 /**

@@ -1,7 +1,7 @@
 import { reportedLoss } from '../../../protocol/messages.ts';
 import type { Island, RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
-import { isPlausible, MAX_LOSS } from '../validation/evaluation-answers.ts';
+import { isPlausible, MAX_LOSS, TOLERANCE } from '../validation/evaluation-answers.ts';
 import type { Evaluation, PartAnswer } from '../validation/evaluation-state.ts';
 import { changeConduct, conductOf } from './conduct.ts';
 import { isDiscarded } from './rollback.ts';
@@ -133,6 +133,10 @@ export function recordArrivalScore(tx: Transition, answer: IndexedAnswer): void 
   const { arrival } = conductOf(island);
   if (arrival === undefined) return;
   const result = isPlausible(answer) && answer.tokens > 0 && { ...arrival, ...resultOf([answer]) };
-  const paired = result && pairedWith(tx.settings, island.name, scoreOf(tx.state, island), result);
+  const known = scoreOf(tx.state, island);
+  // Another result for the same model means that the evaluator's data or code have changed.
+  const change = known?.last.merges === arrival.merges ? answer.lossSum / answer.tokens / known.last.loss : 1;
+  const paired =
+    result && pairedWith(tx.settings, island.name, Math.abs(change - 1) > TOLERANCE ? undefined : known, result);
   changeConduct(tx, island.name, { arrival: undefined, ...(paired && { score: paired.score }) });
 }

@@ -50,11 +50,11 @@ export function verdictOf({ votes, evaluators, contributors, run }: Ballot): Ver
     const count = votes.filter(({ score }) => test(score)).length;
     return 2 * count > votes.length && (count > 1 || evaluators === 1);
   };
+  const voters = new Set(votes.map(({ island }) => island));
   // A site with other data may raise the loss of all others. It does harm only if its own loss rises too.
   const isUndisputed = (test: (score: Score) => boolean): boolean =>
     contributors === undefined ||
-    (votes.every(({ score }) => test(score)) &&
-      contributors.every((name) => votes.some(({ island }) => island === name)));
+    (votes.every(({ score }) => test(score)) && contributors.every((name) => voters.has(name)));
   const isSpike = (score: Score): boolean => isHigh(score, run) && !overfits(score, run);
   if (hasMajority(isSpike) && (hasMajority(isNotFinite) || isUndisputed((score) => isHigh(score, run)))) return 'spike';
   const isWorse = (score: Score): boolean => hasRisenClearly(score) && !run.isNoisy && !mayOverfit(score);

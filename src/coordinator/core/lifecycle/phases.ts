@@ -317,7 +317,7 @@ function describeResult(tx: Transition): string {
       : 'validation is off';
   if (lastLoss === null) return 'no island has validated the model';
   const by = blamesIslands(tx) && tx.state.lastValidation?.evaluators.length === 1 ? ', according to one island' : '';
-  return `validation loss ${lastLoss.toFixed(4)}${by}`;
+  return `validation loss ${lastLoss.toFixed(4)}${tx.settings.evaluation.hasReference ? ' at the sites' : by}`;
 }
 
 /** Handles a stop request: waits for merges in progress, writes a checkpoint, and stops all islands. */

@@ -1,4 +1,4 @@
-import { blamesIslands, changeConduct, hidesUpdates, scoreOf } from '../faults/index.ts';
+import { asksArrivals, changeConduct, scoreOf } from '../faults/index.ts';
 import { isPlanned, isUntried, markNewcomer } from '../membership/newcomers.ts';
 import { validationPanel } from '../membership/sampling.ts';
 import { countTraining, trainingIslands } from '../schedule/schedule.ts';
@@ -66,14 +66,12 @@ export function ask(tx: Transition, able: readonly Island[]): void {
 export const ARRIVAL = 0;
 
 /**
- * Asks each island that this event has started, and that has not measured the current model, to validate one part before its
- * updates change the model. Nothing waits for the answer. Under differential privacy or client sampling, sites reveal no further results.
+ * Asks each island that this event has started to validate one part before its updates change the model, unless it has
+ * measured that model. A user's own loop is always asked, because its code may have changed. Nothing waits for the answer.
  */
 export function askArrivals(tx: Transition): void {
-  const { divergence, evaluation, outer } = tx.settings;
-  const isPrivate =
-    outer.sampling !== undefined || (evaluation.own && (divergence?.isNoisy || hidesUpdates(tx.settings)));
-  if (divergence === undefined || evaluation.parts === 0 || isPrivate || !blamesIslands(tx)) return;
+  const { evaluation, open } = tx.settings;
+  if (!asksArrivals(tx)) return;
   const started = tx.effects.flatMap((effect) =>
     effect.kind === 'send' && effect.message.kind === 'start' ? effect.island : [],
   );
@@ -81,7 +79,7 @@ export function askArrivals(tx: Transition): void {
   for (const [index, name] of started.entries()) {
     const island = tx.islandOf(name);
     const score = scoreOf(tx.state, island);
-    if (!island.evaluates || (score !== undefined && score.last.merges >= tx.state.merges)) continue;
+    if (!island.evaluates || (score?.last.merges === tx.state.merges && !open?.hasOwnValidation)) continue;
     changeConduct(tx, name, { arrival: { merges: tx.state.merges, runStep: runStepOf(tx.state) } });
     // Each new island takes another part, which later validations then assign to it.
     const [known] = Object.keys(score?.before.parts ?? {});

@@ -248,6 +248,8 @@ function conclude(tx: Transition): void {
     const isCrossChecked = parts.every((part) => isConfirmed(part) || part.answers.length >= MIN_ISLANDS);
     tx.update({ lastValidation: { evaluators: [...names].slice(0, MAX_LISTED), isCrossChecked } });
   }
+  // The mean over more sites cannot be compared with the lowest so far, so early stopping counts anew.
+  const hasOtherSites = isBySite && tx.state.partTokens.reduce((sum, count) => sum + count, 0) < tokens;
   tx.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),
@@ -260,7 +262,7 @@ function conclude(tx: Transition): void {
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
     ...(tx.state.checkpoint?.thenStop === true || !mayStopRun(tx)
       ? {}
-      : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
+      : { lowest: lowestAfter(hasOtherSites ? undefined : tx.state.lowest, robustLoss) }),
     ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
@@ -319,7 +321,7 @@ function giveUp(tx: Transition, evaluation: Evaluation, reason: string): void {
 }
 
 /**
- * Stores each federation site's validation result. Nothing is stored under differential privacy: a site's loss leaks
+ * Stores each federation site's validation result. Nothing is reported under differential privacy: a site's loss leaks
  * information that ε does not cover.
  *
  * @returns the results for the evaluation record; empty if the data is shared or differentially private

@@ -86,6 +86,8 @@ it.skipIf(findChromium() === undefined)(
     await suspensions.getByRole('button', { name: 'Readmit night' }).click();
     await suspensions.waitFor({ state: 'detached' });
 
+    // The night's undone validations had later steps.
+    records.length = 0;
     await trainUntil(toStep + 100);
     expect(validations().at(-1)!.loss).toBeLessThan(evening);
   },

@@ -254,7 +254,11 @@ const MAX_LISTED_FAULTS = 2;
 function warningsOf(s: Summary): readonly string[] {
   const [suspensions, rollbacks] = [suspensionLines(s), rollbackLines(s)];
   const worseSites = s.islandDetails.flatMap(({ island, measured }) =>
-    measured?.before != null && measured.last.loss > measured.before.loss ? [island] : [],
+    measured?.before != null &&
+    measured.last.loss > measured.before.loss &&
+    !s.suspensions?.some((each) => each.island === island)
+      ? [island]
+      : [],
   );
   const overfitting = overfittingWarning(s);
   return [

@@ -16,6 +16,8 @@ export interface Undecided {
   readonly onHost: { readonly lowest: number; readonly last: number } | undefined;
   /** The number of updates above the norm limit, by island. */
   readonly skipped: readonly (readonly [string, number])[];
+  /** The islands that joined late, and most of whose updates the result lacks because it is an earlier model. */
+  readonly omitted: readonly string[];
   readonly isOwnData: boolean;
   readonly isOverfit: boolean;
   /** The step of the earlier model, if one was written. */
@@ -26,7 +28,7 @@ const change = (name: string, from: number, to: number): string =>
   `${name} (${from.toPrecision(3)} → ${to.toPrecision(3)})`;
 
 export function undecidedText(job: Job, undecided: Undecided): string | undefined {
-  const { risen, others, ruined, onHost, skipped } = undecided;
+  const { risen, others, ruined, onHost, skipped, omitted } = undecided;
   const worse = [...(onHost === undefined ? [] : [{ island: 'the host', ...onHost }]), ...risen]
     .toSorted((a, b) => b.last / b.lowest - a.last / a.lowest)
     .map(({ island, lowest, last }) => change(island, lowest, last));
@@ -43,6 +45,11 @@ export function undecidedText(job: Job, undecided: Undecided): string | undefine
     );
   } else if (peaks.length > 0)
     sentences.push(`The validation loss has been far above the initial one at ${abbreviatedList(peaks)}.`, rerun(job));
+  const remedy = hasReferenceSet(job) ? 'data.validation covers their data' : 'they train on the right data';
+  if (omitted.length > 0)
+    sentences.push(
+      `Later models were worse, so the saved one lacks most updates from ${abbreviatedList(omitted)}: check that ${remedy}.`,
+    );
   const large = abbreviatedList(skipped.map(([island, updates]) => `${island} (${count(updates, 'update')})`));
   if (skipped.length > 0)
     sentences.push(`Updates far larger than the others' were not merged from ${large}: check the learning rates.`);
@@ -50,16 +57,17 @@ export function undecidedText(job: Job, undecided: Undecided): string | undefine
 }
 
 const rerun = ({ name }: Job): string =>
-  `To leave an island out, run again with personal links: \`heliotrope invite ${name} --name ISLAND\`.`;
+  `To leave an island out, serve the run file again and invite only the others: \`heliotrope invite ${name} --name ISLAND\`.`;
 
 function adviceFor(job: Job, { isOwnData, isOverfit, earlierStep }: Undecided): string {
   if (isOverfit)
     return `The run may overfit${job.checkpoints.keepBest ? '' : ': checkpoints.keepBest saves the best model'}.`;
+  const isExternal = job.model.architecture === 'external';
   const cause = isOwnData
-    ? "The run may overfit, or an island's data may be unusual or wrong."
+    ? `The run may overfit, or an island's data may be unusual or wrong${isExternal || hasReferenceSet(job) ? '' : '; with data.validation, the host can decide'}.`
     : 'An island may have trained or validated wrongly.';
-  if (hasReferenceSet(job)) return `${cause} data.validation has chosen the result.`;
+  if (hasReferenceSet(job)) return `${cause} The reported loss is the host's, on data.validation.`;
   if (earlierStep === undefined) return `${cause} No better model is saved. ${rerun(job)}`;
-  const test = job.model.architecture === 'external' ? 'your own test data' : '`heliotrope eval FOLDER --data FILE`';
+  const test = isExternal ? 'your own test data' : '`heliotrope eval FOLDER --data FILE`';
   return `${cause} The model of step ${earlierStep} is in ${EARLIER_MODEL}/ in the run's folder: compare the two with ${test}.`;
 }

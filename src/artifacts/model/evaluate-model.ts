@@ -30,7 +30,7 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { Trainer } from '../../ml/training/trainer.ts';
 import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
 import { isMeasurable } from '../../model-metrics/totals.ts';
-import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { hasReferenceSet, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { evaluateText, type PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
@@ -111,7 +111,7 @@ export async function evaluateModel(
       requireDataHere(job!, run);
       requireValidationData(job!);
     }
-    const isHostSample = options.data === undefined && holdsOutOwn(job!);
+    const isHostSample = options.data === undefined && holdsOutOwn(job!) && !hasReferenceSet(job!);
     const data = options.data ?? 'held-out data of the run';
     if (!isLanguage(model)) {
       // The saved model predicts in the targets' original units, so they are not scaled.

@@ -16,11 +16,11 @@ export function verificationStatusOf(state: RunState): ExplainedStatus | undefin
   const rollback = rollbacks?.at(-1);
   if (rollback === undefined || isOver(phase)) return undefined;
   const { fromStep, toStep, reason, merges, skippedSteps = 0 } = rollback;
-  if (runStepOf(state) >= fromStep && state.merges > merges) return undefined;
-  const then =
-    state.islands.training.size === 0
-      ? 'It continues when an island joins.'
-      : `It trains those steps again${skippedSteps > 0 ? ' on the next batches' : ''}.`;
+  const areSpent = runStepOf(state) >= fromStep;
+  if (areSpent && state.merges > merges) return undefined;
+  const again = `It trains those steps again${skippedSteps > 0 ? ' on the next batches' : ''}.`;
+  const next = areSpent && fromStep > toStep ? 'Those steps still count toward stop.steps.' : again;
+  const then = state.islands.training.size === 0 ? 'It continues when an island joins.' : next;
   const what = `The run returned from step ${integer(fromStep)} to step ${integer(toStep)}: ${reason}. ${then}`;
   return { state: phase, reason: `run-${phase}`, next: { what, atS: null }, fix: null };
 }

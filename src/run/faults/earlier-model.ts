@@ -10,6 +10,8 @@ import {
   hasRisen,
   lastVotes,
   mayOverfit,
+  mergedSince,
+  suspensionOf,
   validatesOwnData,
   wasRuined,
 } from '../../coordinator/core/faults/index.ts';
@@ -41,8 +43,17 @@ export async function reportUndecided(
   if (saved.length > 0) await remove();
   if (!blamesIslands(run)) return {};
   const isLast = validated === undefined && state.divergence?.diverged === undefined;
+  const isActive = (island: string): boolean => suspensionOf(state, island) === undefined;
+  const keptMerges = saved.find(({ model }) => model.runStep === validated?.runStep)?.model.merges ?? state.merges;
+  const later = mergedSince(state, keptMerges).filter(({ name, conduct }) => {
+    const [first, last] = conduct!.merges!;
+    return isActive(name) && first > state.fragments.length && last - keptMerges > keptMerges - first;
+  });
   // Under differential privacy, ε does not cover a site's figures.
-  const votes = isLast && settings.outer.differentialPrivacy === undefined ? lastVotes(run) : [];
+  const votes =
+    isLast && settings.outer.differentialPrivacy === undefined
+      ? lastVotes(run).filter(({ island }) => isActive(island))
+      : [];
   const risen = votes.filter(({ score }) => hasRisen(score));
   const isOwnData = validatesOwnData(settings);
   const isOverfit = !isOwnData && lower === undefined && risen.every(({ score }) => mayOverfit(score));
@@ -62,6 +73,7 @@ export async function reportUndecided(
   }));
   const sitesWarning = undecidedText(prepared.job, {
     ...{ isOwnData, isOverfit, earlierStep, onHost: lower && { lowest: lower.loss, last: measured!.loss } },
+    omitted: isOwnData && state.divergence?.diverged === undefined ? later.map(({ name }) => name) : [],
     risen: lossByIsland.filter((_, i) => hasRisen(votes[i]!.score)),
     others: lossByIsland.filter((_, i) => !hasRisen(votes[i]!.score)),
     ruined: lossByIsland.filter((_, i) => wasRuined(votes[i]!.score, state.firstLoss)),

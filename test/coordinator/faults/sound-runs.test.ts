@@ -144,3 +144,13 @@ it('does not stop early because a harder site has joined', async () => {
   const { second } = await run({ ...FEDERATED_LOOPS, keys: { stop: { patience: 3 } } }, sites);
   expect(second).toBeGreaterThan(25);
 });
+
+it("says so if a reference set that lacks a late site's data keeps that site out of the result", async () => {
+  const file = { ...FEDERATION, keys: { data: { validation: 'reference.csv' } } };
+  const late = sound('late', { ...dataOf(2, { classes: [3] }, 3_000), ...between(45) });
+  const { isEarlier, warning } = await run(file, [sound('ada', dataOf(0, {})), sound('ben', dataOf(1, {})), late]);
+  expect([isEarlier, warning]).toEqual([
+    true,
+    expect.stringMatching(/lacks most updates from late: .*data\.validation/),
+  ]);
+});

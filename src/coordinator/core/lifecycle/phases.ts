@@ -185,7 +185,7 @@ function answerDivergence(tx: Transition): void {
 }
 
 const HALTED =
-  'training diverged, and the run has returned to its best model. Remove the faulty site or lower the learning rates; then stop and resume the run';
+  'the secure sum hides which site caused the spike, and the run has returned to its best model. Remove the faulty site or lower the learning rates, and raise stop.steps by the undone steps; then stop and resume the run';
 
 function gather(tx: Transition): void {
   if (isHalted(tx)) {

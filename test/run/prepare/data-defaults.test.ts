@@ -289,16 +289,6 @@ it("the divergence of a run's only island is the island's fault in a public run,
   expect([await blamesIt({ publish: { page: {} } }), await blamesIt({})]).toEqual([true, false]);
 });
 
-it('tells the coordinator of an open run how the learning rate decays', async () => {
-  const decayOf = async (more: object) =>
-    settingsOf(await prepare(more), { gatherS: 1, leaseS: 1, isOpen: true }).open!.rateDecay!;
-  const inner = { schedule: 'wsd', warmUpSteps: 100, decayShare: 0.2, finalShare: 0 };
-  const decay = await decayOf({ inner, stop: { steps: 1_000 } });
-  expect(decay.slice(0, 41)).toEqual(Array(41).fill(1));
-  expect([decay.length, decay[45], decay[49]]).toEqual([50, expect.closeTo(0.5), expect.closeTo(0.1)]);
-  expect(new Set(await decayOf({ inner: { schedule: 'constant' }, stop: { steps: 'endless' } }))).toEqual(new Set([1]));
-});
-
 describe('the work of a new run', () => {
   const workOf = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).work;
 

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { downloadModel, uploadFiles } from '../../src/client/transfers.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
@@ -35,8 +35,8 @@ afterAll(async () => {
   rmSync(runs, { recursive: true, force: true });
 });
 
-/** A connection through a link that breaks once, after `breakAt` bytes in one direction. */
-async function overLink(direction: 'up' | 'down', breakAt = Number.POSITIVE_INFINITY) {
+/** A connection through a link that breaks once, after `breakAt` bytes in one direction and when `isDue` holds. */
+async function overLink(direction: 'up' | 'down', breakAt = Number.POSITIVE_INFINITY, isDue = () => true) {
   const carried = { up: 0, down: 0 };
   const link = createServer((client) => {
     const server = connect(host.address.listens.port, '127.0.0.1');
@@ -49,7 +49,9 @@ async function overLink(direction: 'up' | 'down', breakAt = Number.POSITIVE_INFI
         const left = way === direction && carried[way] < breakAt ? breakAt - carried[way] : Number.POSITIVE_INFINITY;
         carried[way] += Math.min(left, data.length);
         to.write(data.subarray(0, left));
-        if (left <= data.length) from.destroy();
+        if (left > data.length) return;
+        from.pause();
+        void vi.waitUntil(isDue, 60_000).finally(() => from.destroy());
       });
     }
   }).listen(0, '127.0.0.1');
@@ -83,7 +85,9 @@ it('resumes a download, unless the local part belongs to another model', async (
   const out = await downloadModel(whole.connection, 'text', 'text', { out: path.join(runs, 'whole') });
   expect(readFileSync(path.join(out, 'model.safetensors')).equals(expected)).toBe(true);
 
-  const broken = await overLink('down', Math.floor(whole.carried.down / 2));
+  // A broken response drops the bytes that the client has not yet written.
+  const written = () => statSync(path.join(runs, 'resumed.part'), { throwIfNoEntry: false })?.size ?? 0;
+  const broken = await overLink('down', Math.floor(whole.carried.down / 2), () => written() > whole.carried.down / 4);
   const resumed = await downloadModel(broken.connection, 'text', 'text', { out: path.join(runs, 'resumed') });
   expect(broken.notices).toEqual([expect.stringContaining('Trying again.')]);
   expect(broken.carried.down).toBeLessThan(1.45 * whole.carried.down);

@@ -63,7 +63,7 @@ async function faultyRunsOf(seed: number) {
 }
 
 /** Sites and own loops validate on data that the host cannot see, so they have their own figures. */
-export async function faultyFigures(range = '100000-100069'): Promise<readonly Figure[]> {
+export async function faultyFigures(range = '200000-200069'): Promise<readonly Figure[]> {
   console.error(`fleets of seeds ${range} with one faulty island …`);
   const all: Awaited<ReturnType<typeof faultyRunsOf>> = [];
   for (const seed of seedsOf(range)) all.push(...(await faultyRunsOf(seed)));

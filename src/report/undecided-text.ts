@@ -13,6 +13,8 @@ export interface Undecided {
   readonly risen: Losses;
   readonly others: Losses;
   readonly ruined: Losses;
+  /** The islands that have never measured a finite loss. */
+  readonly overflowed: readonly string[];
   readonly onHost: { readonly lowest: number; readonly last: number } | undefined;
   /** The number of updates above the norm limit, by island. */
   readonly skipped: readonly (readonly [string, number])[];
@@ -28,7 +30,7 @@ const change = (name: string, from: number, to: number): string =>
   `${name} (${from.toPrecision(3)} → ${to.toPrecision(3)})`;
 
 export function undecidedText(job: Job, undecided: Undecided): string | undefined {
-  const { risen, others, ruined, onHost, skipped, omitted } = undecided;
+  const { risen, others, ruined, overflowed, onHost, skipped, omitted } = undecided;
   const worse = [...(onHost === undefined ? [] : [{ island: 'the host', ...onHost }]), ...risen]
     .toSorted((a, b) => b.last / b.lowest - a.last / a.lowest)
     .map(({ island, lowest, last }) => change(island, lowest, last));
@@ -45,6 +47,10 @@ export function undecidedText(job: Job, undecided: Undecided): string | undefine
     );
   } else if (peaks.length > 0)
     sentences.push(`The validation loss has been far above the initial one at ${abbreviatedList(peaks)}.`, rerun(job));
+  if (overflowed.length > 0)
+    sentences.push(
+      `The validation loss was not finite, or too large to be a result, at ${abbreviatedList(overflowed)}: test the model before you use it.`,
+    );
   const remedy = hasReferenceSet(job) ? 'data.validation covers their data' : 'they train on the right data';
   if (omitted.length > 0)
     sentences.push(

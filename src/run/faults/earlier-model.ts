@@ -7,10 +7,13 @@ import { mkdir, rm } from 'node:fs/promises';
 import path from 'node:path';
 import {
   blamesIslands,
+  conductOf,
   hasRisen,
+  isDiscarded,
   lastVotes,
   mayOverfit,
   mergedSince,
+  scoreOf,
   suspensionOf,
   validatesOwnData,
   wasRuined,
@@ -77,6 +80,11 @@ export async function reportUndecided(
     risen: lossByIsland.filter((_, i) => hasRisen(votes[i]!.score)),
     others: lossByIsland.filter((_, i) => !hasRisen(votes[i]!.score)),
     ruined: lossByIsland.filter((_, i) => wasRuined(votes[i]!.score, state.firstLoss)),
+    overflowed: allIslands(state.islands).flatMap((island) => {
+      const { overflowMerges: merges } = conductOf(island);
+      const isKept = merges !== undefined && merges <= keptMerges && !isDiscarded(state, merges);
+      return isKept && isActive(island.name) && scoreOf(state, island) === undefined ? island.name : [];
+    }),
     skipped: allIslands(state.islands).flatMap(({ name, conduct }) =>
       conduct?.skipped ? [[name, conduct.skipped] as const] : [],
     ),

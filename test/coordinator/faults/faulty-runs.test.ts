@@ -316,3 +316,9 @@ it('counts undone training toward stop.minutes', async () => {
   const { state, second } = await run(file, [sound('ada', BY_DAY), faulty(RUINOUS, AT_NIGHT)]);
   expect([state.phase, state.rollbacks?.length, second < 130]).toEqual(['finished', 1, true]);
 });
+
+it("warns if its only evaluator's first result is not finite", async () => {
+  const ruinous = faulty({ upload: 1e4 }, { heldOut: undefined, ...between(0, 20) });
+  const { state, warning } = await run(OWN_LOOPS, [ruinous, sound('ada', between(25))]);
+  expect([state.phase, warning]).toEqual(['finished', expect.stringMatching(/not finite.* at ada: test the model/)]);
+});

@@ -122,7 +122,7 @@ export function recordScores(tx: Transition, evaluation: Evaluation): readonly P
     const island = tx.islandOf(name);
     const measurement = { merges, runStep, ...result, trainingLoss: runStep > 0 ? trainingLossOf(island) : undefined };
     const paired = pairedWith(tx.settings, name, scoreOf(tx.state, island), measurement);
-    if (paired !== undefined) changeConduct(tx, name, { score: paired.score });
+    changeConduct(tx, name, paired === undefined ? { overflowMerges: merges } : { score: paired.score });
     return paired ?? [];
   });
 }

@@ -53,6 +53,8 @@ export interface Conduct {
   /** The run's merge counts after its first and its latest merged update. */
   readonly merges?: readonly [first: number, last: number];
   readonly score?: Score | undefined;
+  /** The merge count of a model in which it found no finite loss, while it had no score to compare that with. */
+  readonly overflowMerges?: number;
   /** The model that it was asked to measure on arrival. */
   readonly arrival?: Pick<ValidatedModel, 'merges' | 'runStep'> | undefined;
   /** It has left because its training was not finite. */

@@ -16,8 +16,8 @@ export interface Undecided {
   /** The islands that have never measured a finite loss. */
   readonly overflowed: readonly string[];
   readonly onHost: { readonly lowest: number; readonly last: number } | undefined;
-  /** The number of updates above the norm limit, by island. */
-  readonly skipped: readonly (readonly [string, number])[];
+  /** The number of updates that were clipped or skipped for their norm, by island. */
+  readonly outsized: readonly (readonly [string, number])[];
   /** The islands that joined late, and most of whose updates the result lacks because it is an earlier model. */
   readonly omitted: readonly string[];
   readonly isOwnData: boolean;
@@ -30,7 +30,7 @@ const change = (name: string, from: number, to: number): string =>
   `${name} (${from.toPrecision(3)} → ${to.toPrecision(3)})`;
 
 export function undecidedText(job: Job, undecided: Undecided): string | undefined {
-  const { risen, others, ruined, overflowed, onHost, skipped, omitted } = undecided;
+  const { risen, others, ruined, overflowed, onHost, outsized, omitted } = undecided;
   const worse = [...(onHost === undefined ? [] : [{ island: 'the host', ...onHost }]), ...risen]
     .toSorted((a, b) => b.last / b.lowest - a.last / a.lowest)
     .map(({ island, lowest, last }) => change(island, lowest, last));
@@ -56,9 +56,11 @@ export function undecidedText(job: Job, undecided: Undecided): string | undefine
     sentences.push(
       `Later models were worse, so the saved one lacks most updates from ${abbreviatedList(omitted)}: check that ${remedy}.`,
     );
-  const large = abbreviatedList(skipped.map(([island, updates]) => `${island} (${count(updates, 'update')})`));
-  if (skipped.length > 0)
-    sentences.push(`Updates far larger than the others' were not merged from ${large}: check the learning rates.`);
+  const large = abbreviatedList(outsized.map(([island, updates]) => `${island} (${count(updates, 'update')})`));
+  if (outsized.length > 0)
+    sentences.push(
+      `Updates far larger than the others' were clipped or skipped from ${large}: check the learning rates.`,
+    );
   return sentences.join(' ') || undefined;
 }
 

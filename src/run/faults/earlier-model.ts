@@ -85,9 +85,10 @@ export async function reportUndecided(
       const isKept = merges !== undefined && merges <= keptMerges && !isDiscarded(state, merges);
       return isKept && isActive(island.name) && scoreOf(state, island) === undefined ? island.name : [];
     }),
-    skipped: allIslands(state.islands).flatMap(({ name, conduct }) =>
-      conduct?.skipped ? [[name, conduct.skipped] as const] : [],
-    ),
+    outsized: allIslands(state.islands).flatMap((island) => {
+      const { skipped = 0, clipped = 0 } = conductOf(island);
+      return skipped + clipped > 0 && isActive(island.name) ? [[island.name, skipped + clipped] as const] : [];
+    }),
   });
   return sitesWarning === undefined ? {} : { sitesWarning, lossByIsland };
 }

@@ -99,7 +99,12 @@ describe.each([
       undefined,
       ['ada', 'ben', 'cyd'],
     ]);
-    expect(outcome.warning).toMatch(/were not merged from faulty \(\d+ updates\)/);
+    expect(outcome.warning).toMatch(/were clipped or skipped from faulty \(\d+ updates\)/);
+  });
+
+  it('an update that is clipped is reported', async () => {
+    const { warning } = await run(file, [...others, faulty({ upload: 12 }, LATER)]);
+    expect(warning).toMatch(/were clipped or skipped from faulty \(\d+ updates?\)/);
   });
 });
 

@@ -1,3 +1,4 @@
+import { normFactors } from '../../../outer/merge.ts';
 import { allIslands } from '../membership/roster.ts';
 import type { Island, MergedUpdate, RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
@@ -50,9 +51,15 @@ export function noteMerge(tx: Transition, updates: readonly MergedUpdate[]): voi
   );
   if (tx.settings.open !== undefined && stillFailed.length < failedIslands.length)
     changeWatch(tx, { failedIslands: stillFailed });
-  for (const { island } of updates.filter(({ weight }) => weight > 0)) {
-    const [first = merges] = conductOf(tx.islandOf(island)).merges ?? [];
-    changeConduct(tx, island, { merges: [isDiscarded(tx.state, first) ? merges : first, merges] });
+  const merged = updates.filter(({ weight }) => weight > 0);
+  const norms = merged.map(({ length = 0 }) => length);
+  const factors = norms.includes(0) ? [] : normFactors(norms, tx.settings.outer.normBound);
+  for (const [i, { island }] of merged.entries()) {
+    const { merges: [first = merges] = [], clipped = 0 } = conductOf(tx.islandOf(island));
+    changeConduct(tx, island, {
+      merges: [isDiscarded(tx.state, first) ? merges : first, merges],
+      ...((factors[i] ?? 1) < 1 && { clipped: clipped + 1 }),
+    });
   }
 }
 

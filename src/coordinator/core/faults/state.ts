@@ -59,8 +59,9 @@ export interface Conduct {
   readonly arrival?: Pick<ValidatedModel, 'merges' | 'runStep'> | undefined;
   /** It has left because its training was not finite. */
   readonly hasFailed?: true;
-  /** The number of its updates that exceeded the norm limit. */
+  /** The number of its updates that exceeded the norm limit, and of those that were clipped to `outer.normBound`. */
   readonly skipped?: number;
+  readonly clipped?: number;
 }
 
 export interface Suspension {

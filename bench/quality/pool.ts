@@ -1,8 +1,7 @@
-import { type ChildProcess, fork } from 'node:child_process';
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
-import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
+import { WorkerPool } from '../common/worker-pool.ts';
 import type { Trial, TrialResult } from './trial.ts';
 
 /** Trial results, appended to a file as they finish, so that an interrupted benchmark resumes. */
@@ -48,29 +47,8 @@ export async function runTrials(
   trials: readonly Trial[],
   onResult: (trial: Trial, outcome: TrialResult | { readonly error: string }) => void,
 ): Promise<void> {
-  const queue = [...trials];
-  const workers = Array.from({ length: Math.min(availableParallelism(), trials.length) }, () => worker());
-  await Promise.all(
-    workers.map(async (child) => {
-      for (let trial = queue.shift(); trial !== undefined; trial = queue.shift()) {
-        onResult(trial, await ask(child, trial));
-      }
-      child.disconnect();
-    }),
-  );
-}
-
-const worker = (): ChildProcess =>
-  fork(path.join(import.meta.dirname, 'worker.ts'), { execArgv: ['--disable-warning=ExperimentalWarning'] });
-
-function ask(child: ChildProcess, trial: Trial): Promise<TrialResult | { readonly error: string }> {
-  return new Promise((resolve, reject) => {
-    const onExit = (code: number | null): void => reject(new Error(`a worker exited with ${code}`));
-    child.once('exit', onExit);
-    child.once('message', (message) => {
-      child.off('exit', onExit);
-      resolve(message as TrialResult | { readonly error: string });
-    });
-    child.send(trial);
-  });
+  const pool = new WorkerPool<Trial, TrialResult>(path.join(import.meta.dirname, 'worker.ts'));
+  const failed = ({ message }: Error) => ({ error: message });
+  await Promise.all(trials.map(async (trial) => onResult(trial, await pool.run(trial).catch(failed))));
+  await pool.close();
 }

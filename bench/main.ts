@@ -15,6 +15,7 @@ import { sampling } from './engine/sampling.ts';
 import { hospital } from './federated/hospital.ts';
 import { federated } from './federated/index.ts';
 import { flagship } from './flagship/index.ts';
+import { gap } from './gap/index.ts';
 import { gpuTrace } from './gpu-trace/index.ts';
 import { island } from './island/index.ts';
 import { large } from './large/index.ts';
@@ -50,6 +51,8 @@ const { values, positionals } = parseArgs({
     seed: { type: 'string', default: '1' },
     row: { type: 'string' },
     repeats: { type: 'string', multiple: true, default: [] },
+    set: { type: 'string', multiple: true, default: [] },
+    baselines: { type: 'string' },
     'one-seed': { type: 'boolean', default: false },
   },
 });
@@ -69,6 +72,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   federated,
   finetune,
   flagship,
+  gap: () => gap({ ...options, set: values.set, baselines: values.baselines, oneSeed: values['one-seed'] }),
   'gpu-trace': gpuTrace,
   hospital,
   island,
@@ -101,14 +105,18 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a task or a half (tuning, held-out) for gap, a section for clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.
   --row PATTERN  quality, rates: run only the rows whose name matches. race: the same for the trials of --only tuning.
   --repeats N    race: timed runs of each side (default: 3). SECTION=N sets those of one section; may be repeated.
   --seed N       community: the seed of the jobs and faults.
-  --one-seed     quality: run only the first seed of each row.
+  --one-seed     gap, quality: run only the first seed.
+  --set KEY=VALUE
+                 gap: override a key of the island runs' run files; may be repeated.
+  --baselines VERSION
+                 gap: compare with the stored baselines of other sources. Each run prints its version.
   --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
   process.exitCode = 2;
 } else process.exitCode = (await runWithRace(name, bench, benches.race!, options)) ? 0 : 1;

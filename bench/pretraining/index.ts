@@ -20,10 +20,9 @@ import { shardedMemory } from '../sharding/memory.ts';
 import { tenBillionTraced } from '../sharding/trace.ts';
 import { compareRows, mergedRows, readActivity, trainedRows } from './audit.ts';
 import { pretrainingChart } from './chart.ts';
-import { fileOf, prepareCorpus, SOURCES } from './corpus.ts';
+import { CORPUS, fileOf, prepareCorpus, SOURCES } from './corpus.ts';
 import { historyOf } from './history.ts';
 import { activityFileIn, islandName, runFolderIn, trainOpenRun } from './open-run.ts';
-import { tinyGap } from './tiny-gap.ts';
 import {
   BASELINE_BATCH_SIZE,
   BATCH_SIZE,
@@ -37,14 +36,12 @@ import {
 } from './workload.ts';
 
 const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
-const CORPUS = path.join(HOME, 'corpus');
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
 
 const SECTIONS: readonly Section[] = [
   { id: 'sharded-memory', figures: () => shardedMemory(requirePyTorch()) },
   { id: '10b', figures: () => tenBillionTraced(requirePyTorch()) },
-  { id: 'tiny-gap', figures: ({ short }) => tinyGap(CORPUS, short) },
   { id: 'open-run', figures: openRunFigures },
 ];
 
@@ -66,7 +63,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
     console.error('The sources have uncommitted changes, so no run is reused or resumed.');
     rmSync(home, { recursive: true, force: true });
   }
-  await prepareCorpus(CORPUS);
+  await prepareCorpus(CORPUS, SOURCES);
   const train = async (name: string, runFile: object, fleet: Fleet, minStepMs = 0): Promise<string> => {
     const folder = path.join(home, name);
     console.error(`  ${folder}`);

@@ -1,4 +1,4 @@
-/** Trains a run file with the production coordinator, islands, trainer and codecs, in virtual time and on fast links. */
+/** Trains a run file with the production coordinator, islands, trainer and codecs, in virtual time. */
 import path from 'node:path';
 import { fetchModel } from '../../src/config/model-chain.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
@@ -13,7 +13,10 @@ import type { SimulatedIsland } from '../../src/simulate/world/description.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
 /** Its link is fast, unless it names another. */
-export type Machine = Pick<SimulatedIsland, 'stepMs' | 'failures'> & Partial<typeof LINK>;
+export interface Machine extends Pick<SimulatedIsland, 'stepMs' | 'failures'>, Partial<typeof LINK> {
+  /** Slows the link, so that the model's transfers take as long as those of a model with this many parameters. */
+  readonly linkParameters?: number;
+}
 
 export interface Outcome {
   /** Of the final model, on held-out text. */
@@ -22,6 +25,13 @@ export interface Outcome {
   readonly mergedShare: number;
   /** The number of islands in each merge. */
   readonly merges: readonly number[];
+  readonly tokens: number;
+  /** Uploads and downloads of all islands. */
+  readonly bytes: number;
+  readonly crashes: number;
+  /** The resolved settings, and the product's notices about them. */
+  readonly inner: { readonly optimizer: string; readonly rate: number };
+  readonly notices: readonly string[];
 }
 
 const LINK = { upBitsPerS: 1e11, downBitsPerS: 1e11, roundTripMs: 0 };
@@ -34,8 +44,7 @@ export async function trainSimulated(runFile: object, machines: readonly Machine
   const { base } = resolve().model;
   if (base !== undefined) await fetchModel(base, PACKAGE_FOLDER);
   const job = resolve();
-  const islands = machines.map((machine, i) => ({ name: `island-${i + 1}`, ...LINK, ...machine }));
-  const names = islands.map(({ name }) => name);
+  const names = machines.map((_, i) => `island-${i + 1}`);
   const opened = await openLearning(
     job,
     PACKAGE_FOLDER,
@@ -45,6 +54,11 @@ export async function trainSimulated(runFile: object, machines: readonly Machine
   );
   try {
     const { run, prepared } = opened;
+    const islands = machines.map(({ linkParameters, ...machine }, i) => {
+      const island = { name: names[i]!, ...LINK, ...machine };
+      const scale = linkParameters === undefined ? 1 : prepared.parameterCount / linkParameters;
+      return { ...island, upBitsPerS: scale * island.upBitsPerS, downBitsPerS: scale * island.downBitsPerS };
+    });
     const seeds = new Map(
       await Promise.all(names.map(async (name) => [name, await seedOf(prepared.job, name)] as const)),
     );
@@ -59,8 +73,14 @@ export async function trainSimulated(runFile: object, machines: readonly Machine
       savePreparation(out, prepared);
       saveTrained(out, prepared, withTrained(prepared, learning.parameters()));
     }
-    const trainedTokens = outcome.islands.reduce((sum, { steps }) => sum + steps * run.tokensPerStep, 0);
-    return { loss: outcome.curve!.at(-1)!.loss, mergedShare: tokens / trainedTokens, merges: learning.merges };
+    const total = (key: 'steps' | 'upBytes' | 'downBytes' | 'failures'): number =>
+      outcome.islands.reduce((sum, island) => sum + island[key], 0);
+    const { optimizer, rate } = prepared.job.inner;
+    return {
+      ...{ loss: outcome.curve!.at(-1)!.loss, mergedShare: tokens / (total('steps') * run.tokensPerStep) },
+      ...{ merges: learning.merges, tokens, bytes: total('upBytes') + total('downBytes'), crashes: total('failures') },
+      ...{ inner: { optimizer, rate }, notices: prepared.notices },
+    };
   } finally {
     await opened.close();
   }

@@ -5,7 +5,6 @@ export const ALIASES: ReadonlyMap<string, string> = new Map([
   ['right', 'simulator-accuracy'],
   ['one-thin', 'one-slow-link'],
   ['peers', 'frameworks'],
-  ['levers', 'ablations'],
   ['thin-link', 'slow-link'],
 ]);
 

@@ -1,6 +1,6 @@
 import { effect, type Row, type Section } from './section.ts';
 import { SIZES, type SizeName, type Trial } from './trial.ts';
-import { auto, byDefault, changed, muon, together } from './trials.ts';
+import { byDefault, muon, together } from './trials.ts';
 
 /** Experiments behind the defaults for a run file without `inner` and `outer` (docs/design/decisions.md). */
 
@@ -60,8 +60,6 @@ export function gapRows(
   });
 }
 
-const FOUR = byDefault('small', 400, 4);
-
 const endlessRows = (steps: number): readonly Row[] => [
   { name: `planned, ${steps} steps`, x: steps, line: 'planned', trial: byDefault('small', steps, 4) },
   {
@@ -115,28 +113,6 @@ export const defaultRuleSections: readonly Section[] = [
     'The default rule: small model, 6,400 steps (one seed)',
     gapRows(['small', 6400], [2, 4, 8, 16]),
     ONE_SEED,
-  ),
-  effect(
-    'default-medium',
-    'The default rule: medium model, 400 steps (one seed)',
-    gapRows(['medium', 400], [2, 4, 8, 16]),
-    ONE_SEED,
-  ),
-  effect(
-    'default-parts',
-    'Ablations of the default rule (4 islands, 400 steps)',
-    [
-      { name: 'default rule', trial: FOUR },
-      { name: 'H 10, int4, error feedback', trial: { ...FOUR, outer: auto('small', 400, 4).outer } },
-      { name: 'H 10', trial: changed(FOUR, { innerSteps: 10 }) },
-      { name: 'error feedback, η 0.8', trial: changed(FOUR, { errorFeedback: true, rate: 0.8 }) },
-      { name: 'AdamW at 0.8 of Muon’s rate', trial: withInner(FOUR, { adamRate: 0.034 }) },
-      { name: 'rate 0.03', trial: withInner(FOUR, { rate: 0.03 }) },
-      { name: 'warm-up 20', trial: withInner(FOUR, { warmUpSteps: 20 }) },
-      { name: 'Muon’s momentum 0.8', trial: withInner(FOUR, { momentum: 0.8 }) },
-      { name: 'decay 0.1, also of the embedding', trial: withInner(FOUR, { weightDecay: 0.1 }) },
-    ],
-    { baseline: 'default rule' },
   ),
   effect('default-overlap', 'The cost of overlap (4 islands, 200 steps, H 5, one seed)', overlapRows(200, [2, 4]), {
     ...ONE_SEED,

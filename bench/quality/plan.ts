@@ -1,7 +1,7 @@
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES, type Strategy } from '../../src/outer/strategies.ts';
-import { ablationSections } from './ablations.ts';
 import { defaultRuleSections, gapRows } from './default-rule.ts';
+import { asynchronous } from './rule.ts';
 import { effect, type Row, type Section } from './section.ts';
 import type { Attack, Trial } from './trial.ts';
 import { auto, base, decoupled, four } from './trials.ts';
@@ -68,30 +68,6 @@ function lostRows(steps: number, shares: readonly number[]): readonly Row[] {
   ];
 }
 
-function speedRows(steps: number): readonly Row[] {
-  const speeds = [1, 2, 4, 8];
-  const asynchronous = {
-    ...STRATEGIES.async({ islands: 4, steps, inner: 'muon' }),
-    ...APART,
-    momentum: 0.3,
-    rate: 0.9,
-  };
-  const rounds = (outer: Partial<OuterSettings>, more = {}) =>
-    auto('small', steps, 4, { ...APART, graceS: 60, ...outer }, more);
-  const free = (more = {}) => ({ ...decoupled('small', steps, 4, ahead, more), latencyS: 0.25 });
-  return [
-    { name: 'rounds, islands alike', trial: rounds({}) },
-    { name: 'decoupled, islands alike', trial: free() },
-    { name: 'rounds, 1 : 2 : 4 : 8', trial: rounds({}, { speeds }) },
-    { name: 'rounds, steps by speed, 1 : 2 : 4 : 8', trial: rounds({ stepsBySpeed: true }, { speeds }) },
-    { name: 'decoupled, 1 : 2 : 4 : 8', trial: free({ speeds }) },
-    {
-      name: 'asynchronous, steps by speed, 1 : 2 : 4 : 8',
-      trial: base('small', steps, 4, { outer: asynchronous, speeds }),
-    },
-  ];
-}
-
 /** Effectively disables the norm bound, so that only the averaging rules are compared. */
 const UNBOUNDED = 1e6;
 
@@ -114,7 +90,6 @@ function attackRows(): readonly Row[] {
 function fullSections(): readonly Section[] {
   return [
     ...defaultRuleSections,
-    ...ablationSections,
     effect(
       'inner-steps',
       'H: inner steps between two merges (4 islands)',
@@ -134,9 +109,15 @@ function fullSections(): readonly Section[] {
     effect('lost', 'Lost updates (4 islands, 400 steps, H 20)', lostRows(400, [0.1, 0.3, 0.5]), {
       baseline: 'rounds, none lost',
     }),
-    effect('speeds', 'Islands of different speed (4 islands, 400 steps, H 20)', speedRows(400), {
-      baseline: 'rounds, islands alike',
-    }),
+    effect(
+      'unequal',
+      'Asynchronous islands with speeds 1 : 2 : 4 : 8 and non-IID data (400 steps, H 20, two seeds)',
+      [
+        { name: 'mean', trial: asynchronous({}, 'own-documents') },
+        { name: 'heloco', trial: asynchronous({ averaging: 'heloco' }, 'own-documents') },
+      ],
+      { baseline: 'mean', seeds: [1, 2] },
+    ),
     effect('attacks', 'Two of eight islands are Byzantine in every merge (400 steps, H 20, one seed)', attackRows(), {
       baseline: 'nobody lies, mean',
       seeds: [1],

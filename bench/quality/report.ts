@@ -159,8 +159,8 @@ export function writeReport(folder: string, sections: readonly Section[], result
 const HEAD = `# Training quality across islands
 
 \`npm run bench quality\` writes this page. The published figures are in docs/results/training.md. Only sections that
-you have measured have a table. The benchmark has more, such as \`default-parts\` (one default
-changed at a time), \`ablations\`, \`codecs\`, \`attacks\` and \`strategies\`: run one with \`-- --only SECTION\` to add its table.
+you have measured have a table. The benchmark has more, such as
+\`codecs\`, \`attacks\` and \`strategies\`: run one with \`-- --only SECTION\` to add its table.
 An interrupted benchmark resumes, and rows that it has not measured again are kept. \`-- --short\` runs a small subset.
 
 **Method.** Each run with M islands is compared with one synchronous data-parallel run with M times the batch size. Both use
@@ -189,7 +189,7 @@ after the upload, and *goodput* is the share of time spent on steps that are mer
 
 function sectionText(folder: string, section: Section, summaries: readonly Summary[], page: Page): string {
   const bytesMatter = summaries.some(({ row }) => row.trial.who === 'islands');
-  const flow = ['lost', 'speeds', 'default-overlap-1600'].includes(section.id);
+  const flow = ['lost', 'default-overlap-1600'].includes(section.id);
   const heads = [
     '',
     section.half === undefined ? 'loss' : 'loss (validation split)',

@@ -48,11 +48,10 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   const { model } = materialOf(trial);
   const sources = sourcesOf(trial);
   const alone = who !== 'islands';
-  const totalSteps = who === 'longer' ? steps * islands : steps;
   const schedule: Schedule = {
     shape: trial.endless ? 'inverse-time' : 'cosine',
     warmUpSteps: trial.inner.warmUpSteps ?? 20,
-    totalSteps,
+    totalSteps: steps,
     finalShare: 0.05,
     holdSteps: trial.inner.holdSteps ?? 150,
   };
@@ -72,19 +71,14 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   }
   const [first] = trainers;
   const tokensPerStep = batchOf(trial) * SIZES[trial.model].context;
-  const quiet = { merges: 0, goodput: 1, virtualS: totalSteps };
+  const quiet = { merges: 0, goodput: 1, virtualS: steps };
   if (alone) {
     const { tailAverage = 0, innerSteps = 1 } = trial.outer;
     const average = new WeightAverage(tailAverage);
     const read = () => first!.read(first!.specs.map(({ name }) => name));
-    for (let step = 0; step < (who === 'untrained' ? 0 : totalSteps); step++) {
-      // The longer single-machine baseline cycles through the islands' batches.
-      const batches =
-        who === 'together'
-          ? sources.map((source) => source(step))
-          : [sources[step % islands]!(Math.floor(step / islands))];
-      await first!.step(...batches);
-      if (tailAverage > 0 && ((step + 1) % innerSteps === 0 || step + 1 === totalSteps)) average.add(await read());
+    for (let step = 0; step < (who === 'untrained' ? 0 : steps); step++) {
+      await first!.step(...sources.map((source) => source(step)));
+      if (tailAverage > 0 && ((step + 1) % innerSteps === 0 || step + 1 === steps)) average.add(await read());
     }
     const bytesPerIsland = who === 'together' && islands > 1 ? 2 * 4 * countParameters(parametersOf(model)) * steps : 0;
     const parameters = tailAverage > 0 ? average.parameters : await read();
@@ -98,7 +92,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     };
   }
   const outer = { ...STRATEGIES.fedavg({ islands, steps, inner: trial.inner.kind }), ...trial.outer };
-  const momentum = momentumFragmentsOf(model, outer, trial.inner.kind === 'muon' ? trial.inner : {});
+  const momentum = momentumFragmentsOf(model, outer, {});
   const atRest = momentum.flatMap((fragment) => [...unpack(fragment, new Float32Array(fragment.elements))]);
   const outcome = await runVirtually({
     outer,

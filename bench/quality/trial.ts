@@ -1,4 +1,4 @@
-import type { InnerOptimizer, SlowMomentum } from '../../src/ml/training/optimizer.ts';
+import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 
 /**
@@ -14,10 +14,9 @@ export interface Trial {
   /**
    * - islands: the real coordinator state machine, in virtual time
    * - together: synchronous data-parallel training on all islands' batches
-   * - longer: one machine with `islands` times as many steps
    * - untrained: no steps
    */
-  readonly who: 'islands' | 'together' | 'longer' | 'untrained';
+  readonly who: 'islands' | 'together' | 'untrained';
   readonly islands: number;
   /** Sequences per step and island; defaults to the model's batch size. */
   readonly batch?: number;
@@ -78,7 +77,6 @@ export type Inner = {
       readonly rate: number;
       readonly adamRate: number;
       readonly momentum: number;
-      readonly slowMomentum?: SlowMomentum;
     }
 );
 
@@ -86,14 +84,13 @@ export type Inner = {
 export type Attack = 'sign-flip' | 'scaling' | 'noise';
 
 export type CorpusName = 'austen' | 'moby-dick';
-export type SizeName = 'small' | 'medium' | 'wide';
+export type SizeName = 'small' | 'wide';
 
 export const SIZES: Readonly<
   Record<SizeName, { layers: number; width: number; heads: number; context: number; batch: number; vocabulary: number }>
 > = {
   small: { layers: 2, width: 64, heads: 4, context: 64, batch: 8, vocabulary: 512 },
   wide: { layers: 2, width: 256, heads: 4, context: 64, batch: 8, vocabulary: 512 },
-  medium: { layers: 5, width: 128, heads: 4, context: 128, batch: 8, vocabulary: 1024 },
 };
 
 export const batchOf = ({ model, batch }: Pick<Trial, 'model' | 'batch'>): number => batch ?? SIZES[model].batch;

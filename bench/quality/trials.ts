@@ -8,9 +8,8 @@ import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 export const muon = (rate: number, adamRate = 0.8 * rate, momentum = 0.8) =>
   ({ kind: 'muon', rate, adamRate, momentum }) as const satisfies Inner;
 
-/** Inner optimizer by model, length and method, tuned on the validation split. */
-export function innerOf(model: SizeName, steps: number, side: 'together' | 'islands') {
-  if (model === 'medium') return muon(0.03);
+/** Inner optimizer by length and method, tuned on the validation split. */
+export function innerOf(steps: number, side: 'together' | 'islands') {
   const [, rates] = RATES.findLast(([minSteps]) => steps >= minSteps) ?? RATES[0];
   return muon(rates[side]);
 }
@@ -33,7 +32,7 @@ export const base = (
   steps,
   who: 'islands',
   islands,
-  inner: innerOf(model, steps, 'islands'),
+  inner: innerOf(steps, 'islands'),
   outer: {},
   shards: 'mixed',
   lost: 0,
@@ -42,12 +41,8 @@ export const base = (
   ...more,
 });
 
-export const together = (
-  model: SizeName,
-  steps: number,
-  islands: number,
-  inner: Inner = innerOf(model, steps, 'together'),
-) => base(model, steps, islands, { who: 'together', inner });
+export const together = (model: SizeName, steps: number, islands: number, inner: Inner = innerOf(steps, 'together')) =>
+  base(model, steps, islands, { who: 'together', inner });
 
 /**
  * The default rule with int4, using the η and μ for many rounds. For eight or more islands η is 0.1 below the current
@@ -71,10 +66,6 @@ export const auto = (
   const rule = inFourBits({ islands, steps, upCodec, downCodec });
   return base(model, steps, islands, { outer: { ...rule, ...outer }, ...more });
 };
-
-/** One island with the combined batch and an outer optimizer: MuLoCo's stronger baseline (arXiv 2505.23725). */
-export const oneWorker = (model: SizeName, steps: number, islands: number, outer: Partial<OuterSettings> = {}) =>
-  auto(model, steps, 1, outer, { batch: islands * SIZES[model].batch, inner: innerOf(model, steps, 'together') });
 
 /** The standard configuration: small model, four islands, 400 steps. */
 export const four = (outer: Partial<OuterSettings>, more = {}) => auto('small', 400, 4, outer, more);
@@ -105,12 +96,6 @@ export function byDefault(
     ...(endless ? { endless } : {}),
   });
 }
-
-/** Overrides outer settings directly. In a run file, setting them would also switch the codec from int2 to int4. */
-export const changed = (trial: Omit<Trial, 'seed'>, outer: Partial<OuterSettings>): Omit<Trial, 'seed'> => ({
-  ...trial,
-  outer: { ...trial.outer, ...outer },
-});
 
 /** Four staggered fragments, each merged one step after its upload; otherwise the default rule. */
 const staggered = (steps: number, islands: number): Partial<OuterSettings> => ({

@@ -46,7 +46,6 @@ it("writes the figures of a benchmark's own and its replaced sections to one fil
 });
 
 it.each([
-  ['ablations', 'quality.levers.data-parallel-4'],
   ['slow-link', 'quality.thin-link.all-int4'],
   ['codecs', 'quality.codecs.f32'],
 ])('the quality section %s keeps its figure ids', (id, figureId) => {

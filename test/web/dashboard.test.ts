@@ -41,7 +41,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
       ['second', 2, 40],
     ] as const) {
       // Curves have one point per second, so use batches large enough to give several points on a fast machine.
-      const file = tinyRun(folder, name, { name, islands, batch: name === 'second' ? 32 : 4, stop: { steps } });
+      const file = tinyRun(folder, name, { name, islands, batch: name === 'second' ? 256 : 4, stop: { steps } });
       const { status, stderr } = await trainInOneProcess(file, folder);
       expect(status, stderr).toBe(0);
     }

@@ -29,6 +29,8 @@ export interface Outcome {
   /** Uploads and downloads of all islands. */
   readonly bytes: number;
   readonly crashes: number;
+  /** In simulated time. */
+  readonly durationS: number;
   /** The resolved settings, and the product's notices about them. */
   readonly inner: { readonly optimizer: string; readonly rate: number };
   readonly notices: readonly string[];
@@ -79,7 +81,7 @@ export async function trainSimulated(runFile: object, machines: readonly Machine
     return {
       ...{ loss: outcome.curve!.at(-1)!.loss, mergedShare: tokens / (total('steps') * run.tokensPerStep) },
       ...{ merges: learning.merges, tokens, bytes: total('upBytes') + total('downBytes'), crashes: total('failures') },
-      ...{ inner: { optimizer, rate }, notices: prepared.notices },
+      ...{ inner: { optimizer, rate }, notices: prepared.notices, durationS: outcome.endedMs / 1_000 },
     };
   } finally {
     await opened.close();

@@ -3,8 +3,7 @@ import { TWO_BIT_COMPATIBLE_KEYS } from '../../src/config/defaults/outer-default
 import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
 import { keyLabel } from '../../src/config/key-names.ts';
 import { ENCODER_TYPES, MODEL_TYPES, TRANSFORMERS_VERSION } from '../../src/ml/models/model-types.ts';
-import { elasticInnerSteps, fineTuneRates } from '../../src/outer/elastic.ts';
-import { outerRatesOf } from '../../src/outer/strategies.ts';
+import { elasticInnerSteps, fineTuneRates, GAIN_EXPONENT, pretrainingRates } from '../../src/outer/elastic.ts';
 import { totalStepsOf } from '../../src/protocol/run-file/job.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { integer } from '../../src/util/format.ts';
@@ -159,13 +158,12 @@ function mergeRule(): readonly string[] {
 }
 
 function newModelRates(): readonly string[] {
-  const rounds = [30, 12];
   return section(
     'Outer learning rate of a new model',
-    'With Muon and 4-bit updates, the outer learning rate η and momentum μ follow from the islands in a merge and the rounds of the run.',
-    ['Islands in the merge', ...rounds.flatMap((count) => [`η, ${count} rounds`, `μ, ${count} rounds`])],
-    [1, 2, 3, 8, 16].map((islands) =>
-      [islands, ...rounds.flatMap((count) => Object.values(outerRatesOf(islands, count)))].map(valueText),
+    'With Muon and 4-bit updates, the outer learning rate η and momentum μ follow from the islands in a merge. If there are several, they merge the norm weights and an untied output matrix by their plain mean.',
+    ['Islands in the merge', 'η', 'μ'],
+    [1, 2, 4, 8, 16].map((islands) =>
+      [islands, ...Object.values(pretrainingRates(islands, GAIN_EXPONENT))].map(valueText),
     ),
   );
 }

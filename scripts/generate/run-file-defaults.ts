@@ -13,10 +13,12 @@ const RUNS: readonly (readonly [label: string, file: object, baseWidth?: number]
   ['New model, 2,500 steps', { stop: { steps: 2_500 } }],
   ['New model, 25,000 steps', { stop: { steps: 25_000 } }],
   ['New model, no step limit', { stop: { steps: 'endless' } }],
-  ['LoRA, hidden size up to 1,024', LORA, 1_024],
+  ['LoRA, hidden size up to 64', LORA, 64],
+  ['LoRA, hidden size 512 to 1,024', LORA, 1_024],
   ['LoRA, hidden size 2,048', LORA, 2_048],
   ['LoRA, hidden size above 2,048', LORA, 4_096],
   ['LoRA with `modulesToSave`', { model: { base: 'base', lora: { modulesToSave: ['lm_head'] } } }, 1_024],
+  ['All weights, hidden size up to 64', FULL, 64],
   ['All weights, hidden size 512', FULL, 512],
   ['All weights, hidden size 2,048', FULL, 2_048],
   ['All weights, hidden size 4,096', FULL, 4_096],
@@ -47,7 +49,7 @@ function learningRates(): readonly string[] {
     wrap('The default of `inner.learningRate` depends on the kind of run and on `inner.optimizer`.'),
     table(['Run', 'Default optimizer', 'With `muon`', 'With `adamw`', 'With `sgd`'], rows),
     wrap(
-      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128 (256 with two islands and a step limit), and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes from 512 to 2,048. That factor fades out toward 128 and 4,096.",
+      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128, and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes from 512 to 2,048. That factor fades out toward 128 and 4,096.",
     ),
   ];
 }

@@ -162,8 +162,8 @@ function jobOf({ outer, steps }: WorldFile['run'], islands: number, file: string
   const parsed = parseRunFile(JSON.stringify(job), `${file}, run`);
   const read = resolveJob(parsed, 'simulated', { twoBits: false });
   // A world has these features only if it asks for them.
-  const { schedule, elastic, handOver } = parsed.outer;
-  const resolved = { ...read, outer: { ...read.outer, schedule, elastic, handOver } };
+  const { schedule, elastic, handOver, targetRounds, warmStart } = parsed.outer;
+  const resolved = { ...read, outer: { ...read.outer, schedule, elastic, handOver, targetRounds, warmStart } };
   checkOuter(resolved);
   return resolved;
 }

@@ -4,9 +4,9 @@
  */
 
 import { targetUpdates } from '../outer/sampling.ts';
-import { maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
+import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { hasValidationData, holdsOutOwn, unitOf, validationSources } from '../protocol/run-file/job.ts';
+import { hasValidationData, holdsOutOwn, startsWarm, unitOf, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { count, integer } from '../util/format.ts';
@@ -195,6 +195,22 @@ const byAveraging = ({ outer }: Run): string => `because outer.averaging is ${ou
 
 /** These rules name the built-in rules and optimizers that ignore a key, because a plug-in's may read any. */
 const OUTER: Rules = [
+  {
+    names: ['outer.gainExponent'],
+    when: (run) => run.model.base !== undefined || !isPlainRounds(run.outer),
+    why: 'because it applies only to a new model in plain synchronous rounds',
+  },
+  {
+    names: ['outer.targetRounds'],
+    when: ({ outer }) => outer.schedule !== 'measured',
+    why: 'without the measured schedule',
+    or: 'lower outer.innerSteps',
+  },
+  {
+    names: ['outer.warmStart'],
+    when: (run) => run.place !== undefined && run.outer.warmStart === true && !startsWarm(run),
+    why: 'because it needs several islands with assigned data ranges, and no DP-SGD',
+  },
   {
     names: ['outer.secureAggregation.maxWeightRatio'],
     when: ({ outer }) => !outer.weightByExamples,

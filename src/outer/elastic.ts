@@ -20,6 +20,25 @@ export function effectiveIslands(weights: readonly number[]): number {
 /** An island with about nine tenths of the weight counts as alone. */
 export const isLone = (islands: number): boolean => islands < 1.25;
 
+/** The default `outer.gainExponent`: the mean of N independent updates has 1/√N of their norm. */
+export const GAIN_EXPONENT = 0.5;
+/** One island's outer step in pretraining, which beats a plain training loop (MuLoCo, arXiv 2505.23725). */
+const LONE_PRETRAINING: OuterRates = { rate: 0.6, momentum: 0.5 };
+/** The share of the gain's exponent that goes into η. The rest goes into μ, which acts later but averages out noise. */
+const RATE_SHARE = 2 / 3;
+/** Below 4/3, Nesterov's step is stable with any momentum, also on islands that reach their optimum. */
+const MAX_PRETRAINING_RATE = 1.3;
+/** The gain was not measured with more islands. */
+const MAX_GAIN_ISLANDS = 16;
+
+/** The outer step of a new model, for any effective number of islands. Its gain is one island's times islands^p. */
+export function pretrainingRates(islands: number, gainExponent: number): OuterRates {
+  const growth = Math.min(islands, MAX_GAIN_ISLANDS) ** gainExponent;
+  const gain = (growth * LONE_PRETRAINING.rate) / (1 - LONE_PRETRAINING.momentum);
+  const rate = Math.min(MAX_PRETRAINING_RATE, LONE_PRETRAINING.rate * growth ** RATE_SHARE);
+  return { rate: twoDecimals(rate), momentum: twoDecimals(1 - rate / gain) };
+}
+
 /**
  * A steady update is amplified by η / (1 − μ) = islands ^ `gainExponent`, as far as `maxRate` allows. AdamW has a long
  * momentum of its own, and tolerates little more.
@@ -87,4 +106,25 @@ export function elasticInnerSteps(
 ): number {
   if (elastic !== true || totalSteps === undefined || islands < 2) return innerSteps;
   return Math.min(innerSteps, Math.max(1, Math.round(totalSteps / islands / MIN_ROUNDS)));
+}
+
+/** The default `outer.targetRounds`. */
+export const TARGET_ROUNDS = 256;
+/** A round of one step that overlaps its merge would train on stale weights alone. */
+const MIN_SHORTENED_STEPS = 2;
+
+/**
+ * The shortest round of a measured schedule. A lone island gains nothing from more merges.
+ *
+ * @param usualSteps a round of the step-count schedule
+ * @param runSteps each island's steps in the whole run
+ */
+export function shortestRound(
+  { targetRounds }: Pick<OuterSettings, 'targetRounds'>,
+  usualSteps: number,
+  runSteps: number,
+  islands: number,
+): number {
+  if (targetRounds === undefined || islands < 2) return usualSteps;
+  return Math.min(usualSteps, Math.max(MIN_SHORTENED_STEPS, Math.round(runSteps / targetRounds)));
 }

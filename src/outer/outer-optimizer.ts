@@ -8,6 +8,8 @@ export const OUTER_OPTIMIZERS = named<Optimizer>('outer.optimizer', byName);
 
 export interface OuterStep extends Rates {
   readonly optimizer: string;
+  /** @see OuterRates */
+  readonly plainRate?: number | undefined;
 }
 
 /** The optimizer's `initialSecondMoment` method, under either of its names. */

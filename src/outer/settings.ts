@@ -7,7 +7,7 @@ import type { Sampling } from './sampling.ts';
 /** The settings of an outer strategy. DiLoCo, FedAvg and Decoupled DiLoCo differ only in these. */
 export interface OuterSettings {
   /**
-   * `measured`: rounds follow measured times, with `innerSteps` as their minimum (`coordinator/core/schedule/round-plan.ts`).
+   * `measured`: rounds follow measured times, within the limits of `coordinator/core/schedule/round-plan.ts`.
    * `fixed`: no decision depends on speed. Undefined: rounds have `innerSteps` steps, but slow links are adapted to.
    */
   readonly schedule?: 'measured' | 'fixed' | undefined;
@@ -30,6 +30,14 @@ export interface OuterSettings {
   readonly adaptiveRates?: boolean | undefined;
   /** The outer step and the length of a round follow the islands that train (`elastic.ts`). */
   readonly elastic?: boolean | undefined;
+  /** p of a new model's outer step (`elastic.ts`). Undefined: the table of `strategies.ts`. */
+  readonly gainExponent?: number | undefined;
+  /** A measured schedule shortens the rounds until the run has this many. Undefined: they have `innerSteps` or more. */
+  readonly targetRounds?: number | undefined;
+  /** Limit of one island's uploads and downloads for merges, in the whole run. */
+  readonly maxTrafficGB?: number | undefined;
+  /** An island that joins midway gets another's inner optimizer state. */
+  readonly warmStart?: boolean | undefined;
   /** The outer optimizer: a name from `optimizers/by-name.ts`. */
   readonly optimizer: string;
   /** μ: outer momentum, or β₁ of the adaptive optimizers. */

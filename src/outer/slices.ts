@@ -8,6 +8,7 @@ import { MAX_SLICES } from '../protocol/slices.ts';
 import { type Fragment, shapeOf, type TensorLayout } from './fragments/fragments.ts';
 import { statisticsOffset } from './fragments/statistics.ts';
 import * as builtInOptimizers from './optimizers/by-name.ts';
+import { plainRangesOf, type ValueRange } from './plain-tensors.ts';
 import { mergedCodec, type OuterSettings } from './settings.ts';
 
 export const DEFAULT_SLICE_ELEMENTS = 2 ** 22;
@@ -61,6 +62,8 @@ export function slicesOf(elements: number, sliceElements: number | undefined): r
 export interface SliceLayout extends Fragment {
   /** The slice's first value, and the size of the whole fragment. Absent for a fragment of one slice. */
   readonly within?: { readonly begin: number; readonly elements: number };
+  /** Set with `within`, because the parts of tensors do not show which of them are plain. */
+  readonly plainRanges?: readonly ValueRange[];
 }
 
 /** The layouts of a fragment's slices. The part of a tensor that begins at its value BEGIN is named `NAME#BEGIN`. */
@@ -72,6 +75,7 @@ export function sliceLayoutsOf(fragment: Fragment, sliceElements: number | undef
     tensors: [] as TensorLayout[],
     elements: end - begin,
     within: { begin, elements },
+    plainRanges: plainRangesOf(fragment, begin, end),
   }));
   let offset = 0;
   for (const tensor of fragment.tensors) {

@@ -1,6 +1,7 @@
 import { type CodecName, codecParts } from '../protocol/codec-names.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import type { STRATEGY_NAMES } from '../protocol/run-file/outer-names.ts';
+import { pretrainingRates } from './elastic.ts';
 import { grownSteps, type OuterSettings } from './settings.ts';
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
@@ -15,6 +16,8 @@ export interface RunShape {
   readonly downCodec?: CodecName | undefined;
   /** Whether 2-bit updates were measured to suit this kind of run. Such runs use Muon and name no codec. */
   readonly twoBits?: boolean;
+  /** Set for a new language model under the default rule. */
+  readonly gainExponent?: number | undefined;
 }
 
 /** Base settings (FedAvg): one fragment, all islands, token weights, float32. */
@@ -152,7 +155,10 @@ export function chooseSettings(run: RunShape): OuterSettings {
   const length = isEndless(steps)
     ? { innerSteps: min, innerStepsGrowth: share }
     : { innerSteps: divisorNear(steps, grownSteps(steps, min, share)) };
-  const rates = outerRatesOf(islands, steps / (run.innerSteps ?? length.innerSteps));
+  const rates =
+    run.gainExponent === undefined
+      ? outerRatesOf(islands, steps / (run.innerSteps ?? length.innerSteps))
+      : pretrainingRates(islands, run.gainExponent);
   if (!twoBits)
     return { ...ROUNDS, ...length, ...(otherRates(inner, [upCodec, downCodec]) ?? rates), upCodec, downCodec };
   const rate = Number((rates.rate / INT2_RETAINED_FRACTION).toFixed(2));
@@ -180,11 +186,12 @@ function otherRates(inner: RunShape['inner'], codecs: readonly CodecName[]): Out
   return inner !== 'muon' || oneBit ? { rate: 0.9, momentum: 0.3 } : undefined;
 }
 
-/** Outer Nesterov learning rate η and momentum μ, measured with Muon as inner optimizer (docs/design/decisions.md). */
-
+/** Outer Nesterov learning rate η and momentum μ. */
 export interface OuterRates {
   readonly rate: number;
   readonly momentum: number;
+  /** If set, the output matrix and the norm weights move by this multiple of Δ instead (`plain-tensors.ts`). */
+  readonly plainRate?: number | undefined;
 }
 
 /** Minimum number of islands for each column of the table. */
@@ -199,6 +206,9 @@ const ROWS = [
 ] as const;
 
 /**
+ * η and μ for Muon in runs without `outer.gainExponent`: tables, images, federations and the stored runs of 0.6.0 and
+ * earlier, whose merges are replayed with these values.
+ *
  * With more islands the average update has a smaller norm, which allows a higher learning rate (DiLoCo scaling laws,
  * arXiv 2503.09799, finding 4). With few rounds momentum has no time to build up, so a higher η replaces it.
  *

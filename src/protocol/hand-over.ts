@@ -32,6 +32,10 @@ export const SMALL_STATE_BYTES = 2 ** 22;
  */
 export const isLongRun = (steps: number): boolean => steps > 500;
 
+/** The bytes per moment in which a state travels that has `exactBytes` in float32. */
+export const handedValueBytes = (exactBytes: number, runSteps: number): 2 | 4 =>
+  isLongRun(runSteps) && exactBytes > 2 * SMALL_STATE_BYTES ? 2 : 4;
+
 export const countStateParts = (bytes: number): number => Math.ceil(bytes / STATE_PART_BYTES);
 
 export const statePartBytes = (bytes: number, index: number): number =>

@@ -29,6 +29,7 @@ export const OLDEST_PROTOCOL = 7;
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
  * - published-base (island): reads a base in the four or eight bits in which it was published (`model.published`).
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
+ * - warm-start (island): with `hand-over`, also uploads that state for the joining islands of `outer.warmStart`.
  * - ranges (island): trains on the batches that the coordinator assigns to it (`ranges.ts`).
  * - slices: exchanges large fragments slice by slice over HTTP (`slices.ts`).
  * - transformers, nf4, dpo and the other names in `run-file/requirements.ts` (island): has that feature.
@@ -68,6 +69,7 @@ export const CAPABILITIES = [
   'grouped-split',
   'published-base',
   'slices',
+  'warm-start',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -47,7 +47,13 @@ it('tunes the baseline on validation data, and trains only the island runs again
     trained.push(runFile);
     const rate = runFile.inner?.learningRate ?? 0.01;
     const testLoss = machines.length > 1 ? 5 + runFile.seed / 10 : 4 + 25 * rate;
-    const counts = { tokens: runFile.batchSize * runFile.stop.totalSteps, bytes: 3e6, merges: [2], crashes: 1 };
+    const counts = {
+      tokens: runFile.batchSize * runFile.stop.totalSteps,
+      bytes: 3e6,
+      merges: [2],
+      crashes: 1,
+      durationS: 9,
+    };
     return { loss: Math.abs(Math.log(rate / 0.04)), testLoss, inner: { optimizer: 'muon', rate }, ...counts };
   };
   const options = { size: SHORT, seeds: [1, 2], set: [], corpus: '', cache: temporaryFolder(), train };

@@ -14,7 +14,7 @@ const jobOf = (file: object) => read(JSON.stringify({ data: 'a', ...file }));
 describe('a run file without outer settings', () => {
   it('gets 2-bit updates, short rounds and the inner settings tuned for them', () => {
     expect(jobOf({})).toMatchObject({
-      outer: { upCodec: 'int2', downCodec: 'int2', errorFeedback: false, innerSteps: 5, rate: 1.07, momentum: 0.7 },
+      outer: { upCodec: 'int2', downCodec: 'int2', errorFeedback: false, innerSteps: 5, rate: 1.27, momentum: 0.6 },
       inner: { rate: 0.03, adamRate: 0.025, muonMomentum: 0.7, weightDecay: { matrix: 0.05, embedding: 0 } },
     });
   });
@@ -33,11 +33,11 @@ describe('a run file without outer settings', () => {
     expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
   });
 
-  it('gives two islands the learning rate of a model of half the width', () => {
+  it('raises the learning rate of a narrow model, with any number of islands', () => {
     const rateOf = (islands: number, width: number, steps: unknown = 400) =>
       jobOf({ islands, model: { layers: 2, width }, stop: { steps } }).inner.rate;
     expect([64, 128, 256].map((width) => rateOf(4, width))).toEqual([0.042, 0.03, 0.03]);
-    expect([64, 128, 256].map((width) => rateOf(2, width))).toEqual([0.042, 0.042, 0.03]);
+    expect([64, 128, 256].map((width) => rateOf(2, width))).toEqual([0.042, 0.03, 0.03]);
     expect([rateOf(1, 128), rateOf(2, 128, 'endless')]).toEqual([0.03, 0.03]);
   });
 
@@ -111,9 +111,12 @@ describe('a run file without outer settings', () => {
     expect(jobOf({ model, islands: 1 }).inner.weightDecay).toMatchObject({ matrix: 0.05, embedding: 0 });
   });
 
-  it("halves AdamW's learning rate for untied embeddings", () => {
-    const rateOf = (tied: boolean) => jobOf({ model: { width: 512, tied }, inner: { rate: 0.01 } }).inner.adamRate;
-    expect([rateOf(true), rateOf(false)]).toEqual([0.008, 0.004]);
+  it("halves AdamW's learning rate for untied embeddings, and raises it with the cube root of the islands", () => {
+    const rateOf = (tied: boolean, islands: number) =>
+      jobOf({ model: { width: 512, tied }, inner: { rate: 0.01 }, islands }).inner.adamRate;
+    expect([rateOf(true, 1), rateOf(true, 8), rateOf(false, 1), rateOf(false, 8)]).toEqual([
+      0.008, 0.008, 0.004, 0.008,
+    ]);
   });
 
   it.each([{ layers: 2, width: 256 }, { layers: 8 }])('uses 2-bit updates up to the measured size: %o', (model) => {
@@ -125,8 +128,14 @@ describe('a run file without outer settings', () => {
     { averaging: 'mean' },
     { overlapSteps: 0 },
     { topology: 'star' },
-    { rate: 1.07, momentum: 0.7 },
+    { rate: 1.27, momentum: 0.6 },
+    { gainExponent: 0.5, targetRounds: 256 },
   ])('keeps its values when a default is spelled out: %o', (outer) => expect(jobOf({ outer })).toEqual(jobOf({})));
+
+  it('keeps the rule of 0.6.0 in a file that spells out its outer step', () => {
+    const outer = { rate: 1.07, momentum: 0.7 };
+    expect(jobOf({ outer }).outer).toEqual({ ...jobOf({}).outer, ...outer, gainExponent: undefined });
+  });
 
   it('follows measured times, unless the file sets its own rounds or the run is a federation', () => {
     const timed = ({ outer, evaluation, checkpoints }: ReturnType<typeof jobOf>) => [
@@ -146,7 +155,13 @@ describe('a run file without outer settings', () => {
     ])
       expect(timed(jobOf(file))).toEqual([undefined, undefined, undefined]);
     const fixed = jobOf({ outer: { schedule: 'fixed' } });
-    expect(fixed.outer).toEqual({ ...jobOf({}).outer, schedule: 'fixed', adaptiveOverlap: false, elastic: undefined });
+    expect(fixed.outer).toEqual({
+      ...jobOf({}).outer,
+      schedule: 'fixed',
+      adaptiveOverlap: false,
+      elastic: undefined,
+      targetRounds: undefined,
+    });
     expect(fixed.inner).toEqual(jobOf({}).inner);
   });
 

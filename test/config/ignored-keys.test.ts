@@ -43,7 +43,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   market: 'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours restrictTo',
   outer: `strategy innerSteps startSteps fragments rate optimizer momentum momentumPeriod tailAverage shareMomentumEvery
     quorum pull maxStaleness overlapSteps exactOverlap localShare carryOver oneStepDelay topology averaging proximal
-    upCodec downCodec adaptiveRates elastic weightByExamples schedule sliceElements fastLinkCodec`,
+    upCodec downCodec adaptiveRates elastic weightByExamples schedule sliceElements fastLinkCodec maxTrafficGB`,
   'outer.sampling': 'sites share by spare deadlineS',
   'outer.secureAggregation': 'minSites whole committee',
   'outer.differentialPrivacy': 'epsilon delta clip adaptiveClip noise',

@@ -9,9 +9,13 @@ it.each([
   [576, 4, 8, 0.0075],
   [576, 1, 72, 0.005],
   [576, 1, 2_000, 0.005],
-  [128, 1, 8, 0.005],
+  // Eight times the rate at width 64 and below, and the usual one from 512.
+  [32, 1, 8, 0.04],
+  [128, 1, 8, 0.02],
+  [512, 1, 2_000, 0.005],
+  [undefined, 1, 8, 0.005],
   [4_096, 1, 8, 0.005],
-])("Muon's LoRA rate at width %i, on %i islands with %i steps each, is %f", (width, islands, steps, rate) => {
+])("Muon's LoRA rate at width %s, on %i islands with %i steps each, is %f", (width, islands, steps, rate) => {
   const text = JSON.stringify({ model: { base: 'base', lora: {} }, data: 'a.txt', islands, stop: { steps } });
   expect(fineTuneRate('muon', parseRunFile(text, 'run.yaml'), width)).toBeCloseTo(rate, 6);
 });

@@ -39,7 +39,7 @@ describe('the base model of a submitted run', () => {
     ['a folder in another data root than the text', 'own/base', path.join(models, 'own/base')],
   ])('can be %s, and sets the default learning rate and context', async (_, base, found) => {
     const { model, inner, context } = await jobOf(base);
-    expect([model.base, inner.rate, context]).toEqual([found, 0.00025, 64]);
+    expect([model.base, inner.rate, context]).toEqual([found, 0.0005, 64]);
   });
 
   it('cannot be outside the data roots', async () => {

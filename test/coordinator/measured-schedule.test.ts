@@ -61,6 +61,19 @@ describe('a long run', () => {
     expect(measured.endedMs).toBeLessThan(fixed.endedMs / 3);
   });
 
+  it('with outer.targetRounds, spends a fast link on merges, and keeps longer rounds on a slow one', () => {
+    const [speeds, target] = [[300, 400, 500, 600], { targetRounds: 256 }];
+    const [usual, short] = [simulate(1e6, 1_024, speeds), simulate(1e6, 1_024, speeds, target)];
+    expect([short.status, short.mergedSteps]).toEqual(['finished', 4 * 1_024]);
+    expect(usual.merges).toBeLessThan(70);
+    expect(short.merges).toSatisfy((merges: number) => merges > 230 && merges <= 256);
+    expect(short.endedMs).toBeLessThan(1.02 * usual.endedMs);
+    // An update of 100 M parameters takes 20 s to upload, which is as long as four steps.
+    const slow = simulate(100e6, 1_024, speeds, target);
+    expect(slow.merges).toBeLessThan(short.merges / 1.5);
+    expect(slow.leastBusy).toBeGreaterThan(0.9);
+  });
+
   it("keeps a lone island's link idle: a day of an 8 B model's adapter has rounds of nearly an hour", () => {
     const plain = { rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32' };
     const { roundS, exchangeS } = simulate(42e6, 42_000, [1_000], plain).decisions.at(-1)!;

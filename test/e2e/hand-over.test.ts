@@ -57,7 +57,13 @@ interface Home {
   crash(): void;
 }
 
-async function join(link: string, name: string, onStep: (home: Home) => void, engine?: EngineChoice): Promise<Home> {
+async function join(
+  link: string,
+  name: string,
+  onStep: (home: Home) => void,
+  engine?: EngineChoice,
+  log: (line: unknown) => void = () => {},
+): Promise<Home> {
   const { addresses, run, invitation } = readLink(link);
   const crash = new AbortController();
   let changed = (): void => {};
@@ -83,7 +89,7 @@ async function join(link: string, name: string, onStep: (home: Home) => void, en
       stateFolder: () => path.join(folder, `${run}-${name}`),
       data: { kind: 'delivered' },
       signal: AbortSignal.any([crash.signal, ending.signal]),
-      log: () => {},
+      log,
       ...{ name, invitation, rules, engine, threads: 1, device: 'cpu', cacheBytes: 2 ** 20 },
       ...{ patienceS: 600, evaluates: true, traceFile: undefined },
     }).catch((error: unknown) => {
@@ -168,4 +174,27 @@ it.runIf(IS_SOAK)('[soak] without hand-over, a change of island changes the resu
   await expect.poll(() => steps, WAITING).toBeGreaterThanOrEqual(12);
   await join(invitation, 'barn', () => {});
   expect(await distanceFromReference('control')).toBeGreaterThan(1e-2);
+});
+
+it("an island that joins a new model's run midway starts with the optimizer state of another", async () => {
+  const file = JSON.stringify({
+    ...{ model: { layers: 1, hiddenSize: 16, heads: 1 }, tokenizer: { vocabularySize: 260 } },
+    ...{ data: 'austen/persuasion.txt', sequenceLength: 8, batchSize: 2, islands: 2, stop: { steps: 'endless' } },
+  });
+  const { invitation } = await host.submit({ file, name: 'warm' });
+  const said: string[] = [];
+  let steps = 0;
+  for (const name of ['attic', 'barn']) await join(invitation, name, () => steps++);
+  await expect.poll(() => steps, WAITING).toBeGreaterThan(50);
+  const firstStep = Promise.withResolvers<void>();
+  await join(
+    invitation,
+    'cellar',
+    () => firstStep.resolve(),
+    undefined,
+    (line) => said.push(JSON.stringify(line)),
+  );
+  await firstStep.promise;
+  expect(said).toContainEqual(expect.stringContaining("continuing with the run's optimizer state"));
+  await (await source('warm')).act({ kind: 'pause' });
 });

@@ -15,8 +15,19 @@ function outerLines({ outer, innerSteps }: Plan): readonly string[] {
   ];
 }
 
+function trafficLines({ outer: { maxTrafficGB }, bytesPerIsland, maxBytesPerIsland = 0 }: Plan): readonly string[] {
+  const remedy = maxTrafficGB === undefined ? '; outer.maxTrafficGB sets a cap' : '';
+  return [
+    ...(maxBytesPerIsland > bytesPerIsland
+      ? [`up to ${bytes(maxBytesPerIsland)} if the links allow shorter rounds, which lower the loss${remedy}`]
+      : []),
+    ...(maxTrafficGB === undefined ? [] : [`capped at ${bytes(1e9 * maxTrafficGB)} by outer.maxTrafficGB`]),
+  ];
+}
+
 const exchangeLines = (plan: Plan): readonly string[] => [
   `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
+  ...trafficLines(plan),
   'messages and receipts add a few kB per merge',
   `initial model download per island: ${bytes(plan.bytesToBegin)}`,
   `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`,

@@ -34,6 +34,16 @@ export const NARROW = 128;
 
 export const trainsWholeModules = ({ model }: RunFile): boolean => (model.lora?.modulesToSave?.length ?? 0) > 0;
 
+const isPlainFineTune = (file: RunFile): boolean =>
+  isFineTune(file) && file.dpo === undefined && !trainsWholeModules(file) && !addsNoise(file);
+
+/**
+ * A base of width 64 knows little, and learns best at eight times the rate of a published one (`npm run bench gap`, with
+ * Muon on adapters and AdamW on all weights). The widths in between were not measured.
+ */
+const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
+  width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;
+
 /** A LoRA run with fewer steps gets a higher learning rate with Muon, up to {@link MAX_SHORT_RUN_FACTOR} times. */
 const SHORT_RUN_STEPS = 72;
 const MAX_SHORT_RUN_FACTOR = 2;
@@ -43,7 +53,7 @@ const MAX_SHORT_RUN_FACTOR = 2;
  * supervised LoRA on a published model (`npm run bench sft`), so it fades out for narrower and much wider ones.
  */
 function shortRunFactor(file: RunFile, width: number): number {
-  if (!isFineTune(file) || file.model.lora === undefined || trainsWholeModules(file) || addsNoise(file)) return 1;
+  if (file.model.lora === undefined || !isPlainFineTune(file)) return 1;
   const factor = Math.min(MAX_SHORT_RUN_FACTOR, Math.max(1, Math.sqrt(SHORT_RUN_STEPS / totalStepsOf(file))));
   return Math.min(
     interpolate(width, [NARROW, 4 * NARROW], [1, factor]),
@@ -52,15 +62,17 @@ function shortRunFactor(file: RunFile, width: number): number {
 }
 
 /** The default peak learning rate for a base model of this width. */
-export function fineTuneRate(optimizer: Job['inner']['optimizer'], file: RunFile, width = NARROW): number {
+export function fineTuneRate(optimizer: Job['inner']['optimizer'], file: RunFile, knownWidth?: number): number {
+  const width = knownWidth ?? NARROW;
   const isLora = file.model.lora !== undefined;
   const { supervised, dpo } = CUSTOMARY_RATES[isLora ? 'lora' : 'full'];
   const measured = isLora ? ADAPTER_RATES[optimizer] : FULL_RATES[optimizer] * Math.min(1, NARROW / width);
-  if (optimizer === 'muon' && file.dpo === undefined) return measured * shortRunFactor(file, width);
+  if (optimizer === 'muon' && file.dpo === undefined)
+    return isLora ? measured * shortRunFactor(file, width) * narrowBaseFactor(file, knownWidth) : measured;
   // Muon and SGD have no customary rates. For DPO, theirs are lowered by the same factor as AdamW's.
   if (optimizer !== 'adamw') return file.dpo === undefined ? measured : (measured * dpo) / supervised;
   if (file.dpo !== undefined) return dpo;
   if (trainsWholeModules(file)) return supervised;
-  if (!isLora) return Math.max(measured, supervised);
+  if (!isLora) return Math.max(measured * narrowBaseFactor(file, knownWidth), supervised);
   return interpolate(width, [MAX_MEASURED_WIDTH / 2, MAX_MEASURED_WIDTH], [measured, supervised]);
 }

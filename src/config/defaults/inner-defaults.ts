@@ -28,7 +28,8 @@ const MIN_MUON_RATE = 0.004;
 const suitsAdamW = ({ model }: RunFile, rate: number): boolean =>
   model.base === undefined ? rate < MIN_MUON_RATE : rate <= MAX_ADAMW_RATE;
 
-export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choice {
+export function optimizerDefault(file: RunFile, facts: Facts): Choice {
+  const { width = NARROW } = facts;
   const { model, outer } = file;
   const { optimizer: named, rate, adamRate, muonMomentum, slowMomentum } = file.inner;
   const use = (optimizer: Optimizer, reason: string, notice?: string): Choice =>
@@ -41,7 +42,7 @@ export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choi
   const configuresMuon =
     (slowMomentum ?? outer.shareMomentumEvery) !== undefined ||
     isOwn(muonMomentum, DEFAULT_MUON_MOMENTUM) ||
-    isOwn(adamRate, adamRateOf(file, rate ?? defaultRate('adamw', file, width)));
+    isOwn(adamRate, adamRateOf(file, rate ?? defaultRate('adamw', file, facts.width)));
   if (configuresMuon || outer.strategy === 'muloco') return use('muon', 'other keys of the run file configure Muon');
   if (file.dpo !== undefined || trainsWholeModules(file))
     return use('adamw', 'Muon was not measured with DPO or model.lora.modulesToSave');
@@ -70,12 +71,13 @@ const adamRateOf = (file: RunFile, rate: number): number =>
 export function innerDefaults(
   file: RunFile,
   merging: Pick<Merging, 'isTuned' | 'twoBits' | 'innerSteps' | 'hasOwnStep'>,
-  { width = NARROW }: Facts,
+  facts: Facts,
 ): Choices {
+  const { width = NARROW } = facts;
   const { model, islands, outer } = file;
   const { steps } = file.stop;
   const optimizer = file.inner.optimizer!;
-  const usualRate = defaultRate(optimizer, file, width);
+  const usualRate = defaultRate(optimizer, file, facts.width);
   const { rate = usualRate } = file.inner;
   const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
   const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
@@ -136,24 +138,24 @@ const MAX_GAIN_ISLANDS = 8;
  * hold for larger ones.
  */
 function pretrainingDefaults({ islands, model }: RunFile, rate: number) {
+  const gainIslands = Math.min(islands, MAX_GAIN_ISLANDS);
   return {
     // Average AdamW's second moment over as many tokens as data-parallel training does with its larger batch.
     betas: [0.9, Number(Math.min(MAX_BETA_2, 0.95 ** (1 / islands)).toFixed(3))],
     // Outer momentum amplifies weight decay, as it does any change that all islands' updates have in common. Several
     // islands have about twice the amplification of one.
     weightDecay: { matrix: islands === 1 ? 0.05 : 0.025, embedding: 0 },
-    ...(model.tied === false && { adamRate: UNTIED_ADAM_SHARE * rate }),
+    // The outer gain does not reach the output matrix, and only in part an embedding row that few islands have seen.
+    ...(model.tied === false && { adamRate: UNTIED_ADAM_SHARE * rate * twoDigits(Math.cbrt(gainIslands)) }),
   };
 }
 const UNTIED_ADAM_SHARE = 0.4;
 
 /** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/design/decisions.md). */
 function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: number) {
-  const { inner, stop, batch, islands } = file;
+  const { inner, stop, batch } = file;
   const { width = NARROW } = file.model;
-  // Two islands tolerate the learning rate of a model of half the width.
-  const forPair = islands === 2 && !isEndless(stop.steps) ? 2 : 1;
-  const narrowness = Math.min(2, Math.max(1, (forPair * NARROW) / width));
+  const narrowness = Math.min(2, Math.max(1, NARROW / width));
   const widthRate = lengthRate * Math.sqrt(narrowness);
   // A larger batch has less noise and tolerates a higher learning rate. Measured for 8 to 32 sequences; it does not
   // help an endless run.
@@ -179,7 +181,7 @@ const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 
 /** The default learning rate. For a new model, Muon's falls with the square root of the run's length. */
-function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): number {
+function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number | undefined): number {
   const { model, stop, outer } = file;
   if (model.base !== undefined) return twoDigits(fineTuneRate(optimizer, file, baseWidth));
   const { steps } = stop;

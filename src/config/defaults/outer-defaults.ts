@@ -1,5 +1,5 @@
 /** The `outer` section: the strategy's preset, adjusted to the run. */
-import { fineTuneRates } from '../../outer/elastic.ts';
+import { fineTuneRates, GAIN_EXPONENT, TARGET_ROUNDS } from '../../outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../outer/sampling.ts';
 import { isPlainRounds, type OuterSettings, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
@@ -43,7 +43,9 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const isAuto = strategy === 'auto';
   const rule = ruleOf(file, facts);
   const twoBits = rule.isTuned && rule.isSmall;
-  const presetFor = (innerSteps?: number) => STRATEGIES[strategy]({ ...shapeOf(file), innerSteps, twoBits });
+  const { gainExponent } = rule;
+  const presetFor = (innerSteps?: number) =>
+    STRATEGIES[strategy]({ ...shapeOf(file), innerSteps, twoBits, gainExponent });
   const byLength = presetFor().innerSteps;
   const mayShorten = isAuto && isPlainRounds({ ...presetFor(), ...given } as OuterSettings);
   const pace = mayShorten ? fineTunePace(file, byLength, facts) : undefined;
@@ -91,8 +93,16 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
     rule.isTuned &&
       outer('a new model adapts to its islands, and to their links unless the schedule is fixed', {
         adaptiveRates: true,
+        gainExponent,
         adaptiveOverlap: given.schedule !== 'fixed',
       }),
+    rule.isTuned &&
+      features.isMeasured &&
+      outer("more merges lower a new model's loss, as far as the links carry them", { targetRounds: TARGET_ROUNDS }),
+    rule.isTuned &&
+      features.hasRanges &&
+      islands > 1 &&
+      outer('an empty optimizer state raises the loss of a new model', { warmStart: true }),
     weighsByExamples(file) && outer('sites count by the size of their data, as in FedAvg', { weightByExamples: true }),
     privacy !== undefined &&
       because('the least noise with which ε lasts for all merges', 'outer.differentialPrivacy', {
@@ -146,12 +156,19 @@ function shapeOf({ islands, stop, inner, outer }: RunFile): RunShape {
 /** The largest model on which 2-bit updates beat int4 in a run of 400 steps. */
 const MAX_TWO_BIT = { layers: 2, width: 256 } as const;
 
+interface Rule {
+  readonly isTuned: boolean;
+  readonly isSmall: boolean;
+  readonly gainExponent?: number;
+  readonly obstacle?: Obstacle;
+}
+
 /**
  * The default rule was measured on new language models with Muon in plain rounds. Without error feedback, 2-bit updates
  * shrink and coarsen an update, so a file with its own codec, averaging rule or outer optimizer gets 4 bits, where
  * those settings behave as specified.
  */
-function ruleOf(file: RunFile, { twoBits = true }: Facts): { isTuned: boolean; isSmall: boolean; obstacle?: Obstacle } {
+function ruleOf(file: RunFile, { twoBits = true }: Facts): Rule {
   const { model, inner } = file;
   const { strategy, ...given } = file.outer;
   const { width = DEFAULT_SIZE.width, layers = DEFAULT_SIZE.layers } = model;
@@ -161,10 +178,16 @@ function ruleOf(file: RunFile, { twoBits = true }: Facts): { isTuned: boolean; i
   const isNew = (model.architecture === 'llama' || model.architecture === 'gpt2') && model.base === undefined;
   const isMuon = inner.optimizer === 'muon' && inner.differentialPrivacy === undefined;
   if (!isNew || !isMuon || strategy !== 'auto' || isStored(file)) return { isTuned: false, isSmall };
-  const usual = { errorFeedback: true, ...chooseSettings({ ...shapeOf(file), twoBits: isSmall }) };
   const keys = Object.keys(given).filter((key) => !TWO_BIT_COMPATIBLE_KEYS.has(key));
-  const setting = ownSetting(file, usual, keys) ?? coarseCodecIn(file);
-  if (setting === undefined) return { isTuned: true, isSmall };
+  const settingBeside = (gainExponent: number | undefined): string | undefined => {
+    const usual = { errorFeedback: true, ...chooseSettings({ ...shapeOf(file), twoBits: isSmall, gainExponent }) };
+    return ownSetting(file, usual, keys) ?? coarseCodecIn(file);
+  };
+  const { gainExponent = GAIN_EXPONENT } = given;
+  const setting = settingBeside(gainExponent);
+  if (setting === undefined) return { isTuned: true, isSmall, gainExponent };
+  // A file that spells out the outer step which 0.6.0 chose keeps that release's rule.
+  if (given.gainExponent === undefined && settingBeside(undefined) === undefined) return { isTuned: true, isSmall };
   return { isTuned: false, isSmall, obstacle: { setting, why: 'the default rule was not measured with it' } };
 }
 
@@ -186,6 +209,10 @@ export const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFil
   'tailAverage',
   'adaptiveRates',
   'elastic',
+  'gainExponent',
+  'targetRounds',
+  'maxTrafficGB',
+  'warmStart',
   'adaptiveOverlap',
   'sliceElements',
   'fastLinkCodec',

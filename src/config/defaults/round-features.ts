@@ -56,6 +56,13 @@ function conflictOf(feature: FeatureId, run: Job): Obstacle | undefined {
   return obstacle(settings.find(Boolean), 'they cannot be combined');
 }
 
+interface RoundFeatures {
+  readonly choices: readonly Choice[];
+  readonly hasElasticRates: boolean;
+  readonly isMeasured: boolean;
+  readonly hasRanges: boolean;
+}
+
 /**
  * @param preset the default `outer` settings of this run
  * @param rule whether a new model follows the default rule, and which key keeps it from doing so
@@ -67,7 +74,7 @@ export function roundFeatures(
   rule: { readonly isTuned: boolean; readonly isSmall: boolean; readonly obstacle?: Obstacle },
   assignsData: boolean,
   isStored: boolean,
-): { readonly choices: readonly Choice[]; readonly hasElasticRates: boolean } {
+): RoundFeatures {
   const { outer, stop, islands } = file;
   const run = { ...file, outer: { ...preset, ...outer } } as Job;
   const optimizer = file.inner.optimizer!;
@@ -136,11 +143,12 @@ export function roundFeatures(
     decide('elastic', true, 'elastic merging', 'the outer step follows the islands that train', unsuited ?? overruled);
   if (rule.obstacle) lose(rule.isSmall ? '2-bit updates' : 'the tuned inner settings', rule.obstacle);
 
+  let hasRanges = outer.dataAssignment === 'ranges';
   if (assignsData && !handsOver && !isExternal(file)) {
     // The phases of a mixture begin at positions of one data order.
     const isWanted = isMixture(run) || isMeasured || (stop.totalSteps !== undefined && outer.schedule !== 'fixed');
     const off = kind ?? conflictOf('data-ranges', run) ?? (isWanted ? undefined : (general ?? ownRounds));
-    decide(
+    hasRanges = decide(
       'dataAssignment',
       'ranges',
       'assigned data ranges',
@@ -152,5 +160,10 @@ export function roundFeatures(
     choices.push(
       because(why, 'outer', {}, `${setting} turns off ${new Intl.ListFormat('en-GB').format(names)}, because ${why}.`),
     );
-  return { choices, hasElasticRates: outer.elastic ?? (isElasticTune && unsuited === undefined) };
+  return {
+    choices,
+    hasElasticRates: outer.elastic ?? (isElasticTune && unsuited === undefined),
+    isMeasured,
+    hasRanges,
+  };
 }

@@ -8,8 +8,9 @@ import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
 import { stepFragment } from '../../outer/merge.ts';
 import { initialSecondMomentOf, OUTER_OPTIMIZERS, type OuterStep, outerStep } from '../../outer/outer-optimizer.ts';
+import { plainRangesOf, type ValueRange } from '../../outer/plain-tensors.ts';
 import { mergedCodec, type OuterSettings, sendsWhole } from '../../outer/settings.ts';
-import { isBuiltInOptimizer } from '../../outer/slices.ts';
+import { isBuiltInOptimizer, type SliceLayout } from '../../outer/slices.ts';
 import { codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { type Floats, isStored, readInto, updatePieces } from '../../util/floats.ts';
@@ -77,6 +78,7 @@ export class GlobalState {
   /** Outer steps taken. */
   steps: number;
   readonly #settings: GlobalSettings;
+  readonly #plainRanges: readonly ValueRange[];
   /** The codec of the broadcast; undefined if merged fragments are sent as full float32 parameters. */
   readonly #down: Codec | undefined;
   /** Set if the step and the broadcast can go chunk by chunk, so that each array passes the CPU cache once. */
@@ -86,7 +88,7 @@ export class GlobalState {
   /** Without error feedback, only a checkpoint's residual can differ from zero, and only until the first step. */
   #isResidualZero = false;
 
-  constructor(layout: Fragment, settings: GlobalSettings, steps: number, cold: ColdStorage) {
+  constructor(layout: SliceLayout, settings: GlobalSettings, steps: number, cold: ColdStorage) {
     const { elements } = layout;
     const { elementwise } = OUTER_OPTIMIZERS.get(settings.optimizer);
     const initialSecondMoment = initialSecondMomentOf(settings.optimizer);
@@ -95,6 +97,7 @@ export class GlobalState {
     this.layout = layout;
     this.steps = steps;
     this.#settings = settings;
+    this.#plainRanges = layout.plainRanges ?? plainRangesOf(layout);
     this.#down = sendsWhole(settings) ? undefined : codecFor(settings.downCodec, layout);
     this.parameters = new Float32Array(elements);
     this.velocity = forOptimizer();
@@ -263,11 +266,30 @@ export class GlobalState {
       const apply = (second: Float32Array): void => {
         const into = { parameters: next.subarray(offset - begin, end - begin), velocity, second };
         const current = { ...into, parameters: theta.subarray(offset - begin, end - begin), steps };
-        if (velocity.length === layout.elements) stepFragment(layout, current, delta(offset, end), step, into);
-        else outerStep(current, delta(offset, end), step, into);
+        const change = delta(offset, end);
+        // Computed first, because the step may overwrite θ.
+        const plain = this.#plainSteps(current.parameters, change, offset, step);
+        if (velocity.length === layout.elements) stepFragment(layout, current, change, step, into);
+        else outerStep(current, change, step, into);
+        for (const { at, values } of plain) {
+          into.parameters.set(values, at);
+          velocity.fill(0, at, at + values.length);
+        }
       };
       if (this.second.length === 0) apply(EMPTY);
       else updateRange(this.second, offset, end, apply, chunks.second);
+    });
+  }
+
+  /** The new values of the plain tensors in a piece that begins at `offset`. */
+  #plainSteps(theta: Float32Array, delta: Float32Array, offset: number, { plainRate }: OuterStep) {
+    if (plainRate === undefined) return [];
+    return this.#plainRanges.flatMap(([begin, end]) => {
+      const [at, to] = [Math.max(0, begin - offset), Math.min(theta.length, end - offset)];
+      if (at >= to) return [];
+      const values = theta.slice(at, to);
+      for (let i = 0; i < values.length; i++) values[i] = values[i]! - plainRate * delta[at + i]!;
+      return [{ at, values }];
     });
   }
 

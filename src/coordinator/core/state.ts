@@ -101,6 +101,8 @@ export interface RunSettings {
   readonly limitsIslands?: true;
   /** Set if the run passes from island to island (`features/hand-over/`). */
   readonly handsOver?: true;
+  /** Set if an island that joins midway gets another's optimizer state, in a run that does not hand over. */
+  readonly startsWarm?: true;
   /** Set if islands are assigned ranges of one data order (`assign-work.ts`), instead of reading fixed shards. */
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */

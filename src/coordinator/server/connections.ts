@@ -10,10 +10,11 @@ import { refusal } from '../../protocol/refusal.ts';
 import { departureCode } from '../../protocol/released-sentences.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { Event } from '../core/events.ts';
 import { returnDelay } from '../core/membership/absence.ts';
 import type { FeatureContext } from './context.ts';
 import { faultOf, internalError } from './fault.ts';
-import type { ServerFeature } from './feature.ts';
+import { firstFeatureResult, type ServerFeature } from './feature.ts';
 import { Handshake, OWN_VERSIONS, requireVersion } from './handshake.ts';
 import { newPeer, type Peer } from './peer.ts';
 
@@ -49,6 +50,8 @@ export interface ConnectionsContext extends Omit<FeatureContext, 'refuse' | 'let
 export class RunConnections {
   readonly handshake: Handshake;
   readonly #context: ConnectionsContext;
+  /** The `ready` events that a feature holds back. */
+  readonly #heldReady = new WeakMap<Peer, Event>();
   readonly #sockets = new Set<WebSocket>();
 
   constructor(context: ConnectionsContext) {
@@ -152,7 +155,10 @@ export class RunConnections {
       case 'ready': {
         const { engine, ...ready } = message;
         if (engine !== undefined && peer.machine !== undefined) peer.machine = { ...peer.machine, engine };
-        return take({ ...ready, island });
+        const held = firstFeatureResult(this.#context.features(), (feature) => feature.holdReady?.(peer));
+        if (held === undefined) return take({ ...ready, island });
+        this.#heldReady.set(peer, { ...ready, island });
+        return void held.then(() => this.#releaseReady(peer)).catch((error: unknown) => this.refuse(peer, error));
       }
       case 'due':
       case 'evaluated':
@@ -163,6 +169,8 @@ export class RunConnections {
         return take({ kind, island, progress });
       }
       case 'standing': {
+        // The state machine needs the island's messages in their order.
+        this.#releaseReady(peer);
         const { kind, due, ...standing } = message;
         const atS = options.nowS();
         return take({ kind, island, standing, atS, due, ...returnDelay(standing, atS) });
@@ -185,6 +193,12 @@ export class RunConnections {
       default:
         return;
     }
+  }
+
+  #releaseReady(peer: Peer): void {
+    const ready = this.#heldReady.get(peer);
+    this.#heldReady.delete(peer);
+    if (ready !== undefined && this.#context.peers.isThere(peer)) this.#context.take(ready);
   }
 
   #receiveFrame(peer: Peer, data: Buffer): void {

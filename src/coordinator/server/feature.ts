@@ -44,6 +44,8 @@ export interface ServerFeature {
     peer: Peer,
     island: Island,
   ): Kind<CoordinatorMessage, 'welcome'>;
+  /** Keeps an island that is ready from training until the promise resolves. */
+  holdReady?(peer: Peer): Promise<void> | undefined;
   /** Replaces a request for an update. */
   pull?(message: Kind<CoordinatorMessage, 'pull'>, peer: Peer): Kind<CoordinatorMessage, 'pull'> | undefined;
 

@@ -36,6 +36,7 @@ export const mergeLogSchema = z.object({
         normBound: z.number(),
         rate: z.number().optional(),
         momentum: z.number().optional(),
+        plainRate: z.number().optional(),
       }),
     })
     .optional(),

@@ -10,7 +10,7 @@ import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { areSameBatches, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
-import { handsOver, sendsMetrics } from '../../protocol/run-file/job.ts';
+import { assignsWork, sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
@@ -269,7 +269,9 @@ export class LocalTrainer implements IslandTrainer {
     const { trainer, assignment, examples } = this.#ready();
     const { job } = assignment;
     const isPrivate = job.data.private || examples !== undefined || job.outer.secureAggregation !== undefined;
-    return handsOver(job) && !isPrivate ? packHandedState(await trainer.save(), job.stop.steps) : null;
+    // Assigned ranges are the host's own data.
+    const isShared = assignsWork(job) && !isPrivate && job.inner.differentialPrivacy === undefined;
+    return isShared ? packHandedState(await trainer.save(), job.stop.steps) : null;
   }
 
   adoptOptimizer(state: Uint8Array, ifNewer: boolean): Promise<boolean> {

@@ -12,9 +12,10 @@ import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
-import { elasticInnerSteps } from '../../outer/elastic.ts';
-import { mergedCodec, roundsIn } from '../../outer/settings.ts';
-import { bytesPerRound, momentumMergesIn } from '../../outer/shared-momentum.ts';
+import { elasticInnerSteps, shortestRound } from '../../outer/elastic.ts';
+import { roundsIn } from '../../outer/settings.ts';
+import { momentumMergesIn } from '../../outer/shared-momentum.ts';
+import { maxRoundsOf, roundTrafficBytes } from '../../outer/traffic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -61,6 +62,8 @@ export interface Plan {
   readonly merges: number;
   readonly bytesPerMerge: number;
   readonly bytesPerIsland: number;
+  /** The same if a measured schedule makes the rounds as short as it may. */
+  readonly maxBytesPerIsland?: number;
   /** Size of the model that an island downloads when it joins, including the base model of an adapter. */
   readonly bytesToBegin: number;
   readonly bytesPerIslandDataParallel: number;
@@ -137,15 +140,13 @@ export async function planRun(
   const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
   const totalSteps = Math.min(steps * job.islands, totalStepsOf(job));
   const tokens = Math.round(totalSteps * targets.perStep);
-  const rounds = roundsIn(steps, merging);
+  const maxRounds = maxRoundsOf(job.outer, prepared.fragments) ?? Number.POSITIVE_INFINITY;
+  const rounds = Math.min(maxRounds, roundsIn(steps, merging));
+  const shortest = shortestRound(job.outer, innerSteps, steps, job.islands);
+  const shortRounds = shortest < innerSteps ? Math.min(maxRounds, Math.ceil(steps / shortest)) : rounds;
   const merges = mergesIn(rounds, job);
   const { upCodec } = job.outer;
-  const downCodec = mergedCodec(job.outer);
-  const bothWays = bytesPerRound(
-    job.outer,
-    prepared.fragments,
-    (fragment) => codecFor(upCodec, fragment).mostBytes + codecFor(downCodec, fragment).mostBytes,
-  );
+  const bothWays = roundTrafficBytes(job.outer, prepared.fragments);
   const bytesPerMerge = Math.round((bothWays * rounds) / merges);
   const timeS = timeOf(steps);
   const waiting =
@@ -181,6 +182,7 @@ export async function planRun(
     merges,
     bytesPerMerge,
     bytesPerIsland: merges * bytesPerMerge,
+    maxBytesPerIsland: Math.max(merges, shortRounds) * bytesPerMerge,
     bytesToBegin: downloadBytes(prepared),
     bytesPerIslandDataParallel: 2 * 4 * trainedCount * steps,
     tokensPerS: measured.tokensPerS,

@@ -112,10 +112,13 @@ export async function openLearning(
     dataOf,
     examplesOf: (shard) => counts?.[shard],
   };
-  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune, mixture } = settingsOf(prepared, {
-    gatherS: 0,
-    leaseS: leaseMs / 1_000,
-  });
+  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune, mixture, startsWarm } = settingsOf(
+    prepared,
+    {
+      gatherS: 0,
+      leaseS: leaseMs / 1_000,
+    },
+  );
   // All islands would compute the same validation loss, so it is computed once for each source.
   const parts = mixture?.sources.length ?? 1;
   return {
@@ -134,6 +137,7 @@ export async function openLearning(
         work,
         elasticFineTune,
         ...(mixture && { mixture }),
+        ...(startsWarm && { startsWarm }),
       },
     },
     measured: measured && { ...measured, warmUpMs: 0 },

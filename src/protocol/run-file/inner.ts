@@ -68,7 +68,7 @@ export const innerSchema = z
       .max(10)
       .optional()
       .describe(
-        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate, or 0.4 times for a new model with untied embeddings and the default outer settings; with 2-bit updates, 3.2 / width if that is larger, up to 0.05. With model.lora.modulesToSave, the default learning rate of adamw.",
+        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate, or 0.4 × ∛islands times (counting at most 8) for a new model with untied embeddings and the default outer settings; with 2-bit updates, 3.2 / width if that is larger, up to 0.05. With model.lora.modulesToSave, the default learning rate of adamw.",
       ),
     muonMomentum: momentum
       .optional()

@@ -50,6 +50,13 @@ export const handsOver = ({ outer, islands }: Pick<Job, 'outer' | 'islands'>): b
 export const assignsWork = (job: Pick<Job, 'outer' | 'islands'>): boolean =>
   job.outer.dataAssignment === 'ranges' || handsOver(job);
 
+/** Whether an island that joins midway gets another's optimizer state. A run that hands over does so by its own rules. */
+export const startsWarm = ({ outer, inner, islands }: Pick<Job, 'outer' | 'inner' | 'islands'>): boolean =>
+  outer.warmStart === true &&
+  islands > 1 &&
+  outer.dataAssignment === 'ranges' &&
+  inner.differentialPrivacy === undefined;
+
 /** Whether the run trains {@link totalStepsOf} steps with any number of islands. Otherwise each takes `stop.steps`. */
 export const sharesSteps = (job: Pick<Job, 'outer' | 'islands' | 'stop'>): boolean =>
   handsOver(job) || (assignsWork(job) && job.stop.totalSteps !== undefined);

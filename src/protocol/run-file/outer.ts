@@ -79,7 +79,7 @@ export const outerFields = {
     .enum(['measured', 'fixed'])
     .optional()
     .describe(
-      "measured: in a run that lasts minutes or longer, round length, overlap and each island's steps follow measured times, and innerSteps is the minimum. fixed: nothing adapts to speeds or links, so the run is reproducible. Default: measured in plain synchronous rounds of the strategy auto, except with private data, differential privacy, or another round length than the default.",
+      "measured: in a run that lasts minutes or longer, round length, overlap and each island's steps follow measured times, and innerSteps is the minimum unless targetRounds is set. fixed: nothing adapts to speeds or links, so the run is reproducible. Default: measured in plain synchronous rounds of the strategy auto, except with private data, differential privacy, or another round length than the default.",
     ),
   handOver: z
     .boolean()
@@ -138,6 +138,31 @@ export const outerFields = {
     .optional()
     .describe(
       "Follow the islands that train: a fine-tune's learningRate and momentum are adjusted in each merge, unequal updates count as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data with the strategy auto, unless it would override the file's own outer step or round length.",
+    ),
+  gainExponent: z
+    .number()
+    .min(0)
+    .max(1)
+    .optional()
+    .describe(
+      "Exponent p of a new model's outer step: the gain η / (1 − μ) of a merge grows as islands^p, and the output matrix and norm weights take the islands' mean. Default: 0.5 for a new language model with the default strategy.",
+    ),
+  targetRounds: count(1_000_000)
+    .optional()
+    .describe(
+      'With the measured schedule, rounds get shorter than innerSteps until the run has about this many, as far as no island has to wait. Default: 256 for a new language model with the default strategy.',
+    ),
+  maxTrafficGB: positive
+    .max(1e9)
+    .optional()
+    .describe(
+      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. Downloads of the model, data and optimizer state are not counted. Default: no cap.',
+    ),
+  warmStart: z
+    .boolean()
+    .optional()
+    .describe(
+      "An island that joins a run in progress starts with another island's optimizer state. Default: true for a new language model with the default strategy and assigned data ranges.",
     ),
   momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
   secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),

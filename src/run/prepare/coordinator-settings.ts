@@ -3,6 +3,7 @@ import { elasticFineTuneOf, isFineTune } from '../../config/defaults/fine-tune-d
 import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
+import { maxRoundsOf } from '../../outer/traffic.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import {
   assignsWork,
@@ -12,6 +13,7 @@ import {
   holdsOutOwn,
   sendsMetrics,
   sharesSteps,
+  startsWarm,
   totalStepsOf,
 } from '../../protocol/run-file/job.ts';
 import { isMixture, sourcesOf } from '../../protocol/run-file/mixture.ts';
@@ -74,7 +76,7 @@ export function settingsOf(
         : {}),
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,
-    ...(isScheduleMeasured(job) ? { measured: measuredSettingsOf(job, parameterCount, trainedCount) } : {}),
+    ...(isScheduleMeasured(job) ? { measured: measuredSettingsOf(job, fragments, parameterCount, trainedCount) } : {}),
     ...(hasLoss && job.stop.divergence !== false
       ? { divergence: divergenceOf(job, trainedCount, isPretraining, epochSteps, isOpen === true) }
       : {}),
@@ -106,6 +108,7 @@ export function settingsOf(
     },
     ...(isMixture(job) && preparation.kind === 'text' ? { mixture: mixtureSettingsOf(job, preparation) } : {}),
     ...(handsOver(job) ? { handsOver: true } : {}),
+    ...(startsWarm(job) ? { startsWarm: true } : {}),
     ...(mayLimitIslands(job) ? { limitsIslands: true } : {}),
   };
 }
@@ -117,9 +120,15 @@ const isScheduleMeasured = (job: Job): boolean =>
 const MAX_TRIAL_PARAMETERS = 10e6;
 const TRIAL_MS = 120_000;
 
-const measuredSettingsOf = (job: Job, parameters: number, trainedParameters: number): RunSettings['measured'] => ({
+const measuredSettingsOf = (
+  job: Job,
+  fragments: PreparedRun['fragments'],
+  parameters: number,
+  trainedParameters: number,
+): RunSettings['measured'] => ({
   warmUpMs: parameters <= MAX_TRIAL_PARAMETERS ? TRIAL_MS : 0,
   trainedParameters,
+  maxRounds: maxRoundsOf(job.outer, fragments),
   validationShare: job.evaluation.maxTimeShare,
   checkpointShare: job.checkpoints.maxTimeShare,
 });

@@ -2,6 +2,7 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
+import { checkTrafficCap } from '../../config/checks/traffic-checks.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
 import { awaitsData, withoutDraft, writtenOf } from '../../config/draft.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
@@ -135,6 +136,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
         ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
         : [];
     const isChosen = isNew && awaitsData(read);
+    const fragments = [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)];
+    checkTrafficCap(job, fragments);
     return {
       job,
       dataFolder,
@@ -143,7 +146,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       tokenizer,
       base: tokens?.parameters,
       close: base?.close,
-      fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
+      fragments,
       parameterCount: countParameters(specs),
       trainedCount: countParameters(trainable(specs)) - countParameters(personal),
       trainingTokens: data.training,

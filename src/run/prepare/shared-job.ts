@@ -22,7 +22,8 @@ export function sharedJob(job: Job): Job {
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
-  const { elastic: _elastic, sliceElements: _sliceElements, fastLinkCodec: _fastLinkCodec, ...outer } = job.outer;
+  const { elastic: _elastic, sliceElements: _sliceElements, fastLinkCodec: _fastLinkCodec, ...merging } = job.outer;
+  const { gainExponent: _gain, targetRounds: _rounds, maxTrafficGB: _cap, warmStart: _warm, ...outer } = merging;
   // Islands get what these two resolve to: `tokenRows` and `experts`.
   const { trainableTokens: _trainableTokens, expertRank: _expertRank, ...lora } = model.lora ?? {};
   // Islands of version 0.2.0 require `labels`, which an image folder does not have.

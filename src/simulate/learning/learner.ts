@@ -94,6 +94,20 @@ export class Learner {
     this.examples = this.#context.examplesOf?.(shard);
   }
 
+  /** The training state that went into the island's last update. */
+  async state(): Promise<SimulatedIslandState> {
+    return (await this.#state).own;
+  }
+
+  /** Begins with the optimizer state of another island. Call it before the first step. */
+  adoptOptimizer(donor: Promise<SimulatedIslandState>): void {
+    const { fresh } = this.#context;
+    this.#state = donor.then(({ trainer: { age, moments } }) => ({
+      own: { ...fresh, trainer: { ...fresh.trainer, age, moments } },
+      taken: [],
+    }));
+  }
+
   /** Records one inner step. @returns the number of scored tokens or examples */
   step(place: number, dataLead = 0, assigned?: RangePosition): number {
     const last = this.#pending.at(-1);

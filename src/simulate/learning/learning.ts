@@ -11,6 +11,8 @@ export class Learning {
   readonly #aggregation: Aggregation;
   /** Latest parameters by fragment. Each version is a new, immutable array. */
   readonly #newest: Float32Array[];
+  /** Each island's current process, if islands share their optimizer state. */
+  readonly #learners = new Map<string, Learner>();
   /** Cached results for the most recently evaluated model. */
   #evaluated: { readonly model: readonly Float32Array[]; readonly parts: Map<string, Promise<Evaluation>> } = {
     model: [],
@@ -26,7 +28,15 @@ export class Learning {
   }
 
   learner(name: string): Learner {
-    return new Learner(this.lessons, name);
+    const learner = new Learner(this.lessons, name);
+    if (this.lessons.job.outer.warmStart === true) this.#learners.set(name, learner);
+    return learner;
+  }
+
+  /** Takes an island's optimizer state as of its last update. @returns a function that gives it to a new island */
+  optimizerOf(donor: string): (island: string) => void {
+    const state = this.#learners.get(donor)!.state();
+    return (island) => this.#learners.get(island)!.adoptOptimizer(state);
   }
 
   /** A fragment's current global parameters, bit-identical to what islands decode. */

@@ -35,9 +35,11 @@ import {
 } from './member.ts';
 import { placeMessage, simulatedHandshake, simulatedWelcome } from './messages.ts';
 import type { RelayDriver } from './relay-driver.ts';
+import { WarmStartDriver } from './warm-start-driver.ts';
 
 /** The global tensors. Benchmarks supply their own implementation. */
-export type GlobalModel = Pick<Learning, 'newest' | 'keep' | 'merge' | 'settle'>;
+export type GlobalModel = Pick<Learning, 'newest' | 'keep' | 'merge' | 'settle'> &
+  Partial<Pick<Learning, 'optimizerOf'>>;
 
 export interface CoordinatorParts {
   readonly settings: RunSettings;
@@ -64,6 +66,7 @@ export class CoordinatorDriver implements Upstream {
   readonly #members = new Map<string, Member>();
   readonly #relays = new Map<string, RelayDriver>();
   readonly #butterfly: ButterflyDriver | undefined;
+  readonly #warmStart: WarmStartDriver | undefined;
   readonly #mergeBytes: number;
   /** Merged tokens by island. A fragment's merge adds its tokens divided by the number of fragments. */
   readonly #mergedTokens = new Map<string, number>();
@@ -85,6 +88,11 @@ export class CoordinatorDriver implements Upstream {
         ...{ settings, fragments, timeline, lookMs, members: this.#members },
         state: () => this.#state,
         dispatch: (event) => this.dispatch(event),
+      });
+    if (settings.startsWarm)
+      this.#warmStart = new WarmStartDriver({
+        ...{ fragments, timeline, runSteps: settings.steps, members: this.#members, learning: parts.learning },
+        state: () => this.#state,
       });
     this.greeting = simulatedHandshake(settings.leaseMs / 1_000);
   }
@@ -172,6 +180,10 @@ export class CoordinatorDriver implements Upstream {
   }
 
   dispatch(event: Event): void {
+    if (this.#warmStart?.holds(event, () => this.#apply(event)) !== true) this.#apply(event);
+  }
+
+  #apply(event: Event): void {
     if (this.isOver) return;
     const { settings, timeline } = this.#parts;
     if (event.kind === 'left') this.#departures.set(event.island, (this.#departures.get(event.island) ?? 0) + 1);
@@ -258,6 +270,7 @@ export class CoordinatorDriver implements Upstream {
   #record(record: RunRecord): void {
     const { timeline, settings, onMeasured, onRecord } = this.#parts;
     onRecord?.(record);
+    this.#warmStart?.record(record);
     if (record.kind === 'evaluation') {
       const { runStep, loss, accuracy, sourceLosses } = record;
       const scores = { loss, accuracy, ...(sourceLosses && { sourceLosses }) };

@@ -37,7 +37,12 @@ export interface SimulatedRun {
   readonly leaseMs: number;
   /** Overrides for the stop conditions, the evaluation schedule, the sampling seed and the measured schedule. */
   readonly more?:
-    | Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune' | 'mixture'>>
+    | Partial<
+        Pick<
+          RunSettings,
+          'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune' | 'mixture' | 'startsWarm'
+        >
+      >
     | undefined;
 }
 

@@ -38,10 +38,11 @@ interface Setup extends Pick<MergeHosting, 'logsUploads'> {
   readonly isRemote?: boolean;
   readonly fragments?: readonly Fragment[];
   readonly onDisk?: boolean;
+  readonly plainRate?: number;
 }
 
 async function begun(
-  { change, count = 3, isRemote = false, fragments = FRAGMENTS, onDisk, ...hosting }: Setup = {},
+  { change, count = 3, isRemote = false, fragments = FRAGMENTS, onDisk, plainRate: _, ...hosting }: Setup = {},
   store = memoryBlobs(),
   saved?: Readonly<Record<string, string>>,
 ) {
@@ -130,6 +131,8 @@ const VARIANTS: readonly Setup[] = [
   { change: { upCodec: 'f32', downCodec: 'f32', optimizer: 'adam' }, onDisk: true },
   { change: { upCodec: 'f32', downCodec: 'f32', tailAverage: 0, handOver: true, rate: 1, momentum: 0 } },
   { change: { averaging: 'median' } },
+  { plainRate: 1.3 },
+  { plainRate: 1.3, onDisk: true, logsUploads: false },
 ];
 
 it.each(VARIANTS)('slices merge, replay and resume with the bits of whole fragments: %j', async (setup) => {
@@ -140,7 +143,7 @@ it.each(VARIANTS)('slices merge, replay and resume with the bits of whole fragme
     [0, ['b']],
     [0, ['c', 'a', 'b']],
   ] as const;
-  const rates = setup.change?.handOver ? undefined : { rate: 0.6, momentum: 0.5 };
+  const rates = setup.change?.handOver ? undefined : { rate: 0.6, momentum: 0.5, plainRate: setup.plainRate };
   const log: (readonly [number, LoggedMerge])[] = [];
   let saved: Readonly<Record<string, string>> | undefined;
   for (const [fragment, islands] of rounds) {

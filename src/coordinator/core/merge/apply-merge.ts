@@ -1,4 +1,4 @@
-import { overlapScaleOf } from '../../../outer/overlap-scale.ts';
+import { sentOverlapScaleOf } from '../../../outer/overlap-scale.ts';
 import { isMomentum } from '../../../outer/shared-momentum.ts';
 import { normsWith, noteMerge } from '../faults/index.ts';
 import type { NormSample } from '../faults/state.ts';
@@ -120,7 +120,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const rates = ratesOf(tx.settings, contributions, tx.state.schedule?.plan?.rounds);
   if (tx.state.work !== undefined) {
     assignNextRound(tx, stateBefore, contributions, receivers);
-    tx.update({ work: { ...tx.state.work, overlapScale: rates && overlapScaleOf({ ...outer, ...rates }) } });
+    tx.update({ work: { ...tx.state.work, overlapScale: rates && sentOverlapScaleOf({ ...outer, ...rates }) } });
   }
   tx.effect({
     kind: 'merge',

@@ -1,4 +1,11 @@
-import { effectiveIslands, elasticInnerSteps, fineTuneRates, isLone, PLAIN_AVERAGE } from '../../../outer/elastic.ts';
+import {
+  effectiveIslands,
+  elasticInnerSteps,
+  fineTuneRates,
+  isLone,
+  PLAIN_AVERAGE,
+  pretrainingRates,
+} from '../../../outer/elastic.ts';
 import { innerStepsAt, isPlainRounds } from '../../../outer/settings.ts';
 import { adjustedRates, type OuterRates, outerRatesOf, rescaledRates } from '../../../outer/strategies.ts';
 import type { MergedUpdate, RunSettings } from '../state.ts';
@@ -22,6 +29,8 @@ export function ratesOf(
   const weights = contributions.map(({ weight }) => weight).filter((weight) => weight > 0);
   const present = Math.max(1, weights.length);
   const islands = outer.elastic === true ? effectiveIslands(weights) : present;
+  if (outer.gainExponent !== undefined && elasticFineTune === undefined)
+    return newModelRates(settings, outer.gainExponent, islands);
   const plannedRounds = steps / outer.innerSteps;
   const stepsEach = outer.elastic === true && work?.totalSteps !== undefined ? work.totalSteps / present : steps;
   const rounds = Math.min(measuredRounds, stepsEach / roundStepsOf(settings, 0, present));
@@ -45,6 +54,14 @@ export function ratesOf(
     plannedRounds,
     followsTable ? rounds : plannedRounds,
   );
+}
+
+function newModelRates({ outer, expectedIslands }: RunSettings, gainExponent: number, islands: number): OuterRates {
+  const merged = outer.adaptiveRates === true ? islands : expectedIslands;
+  const planned = pretrainingRates(expectedIslands, gainExponent);
+  const { rate, momentum } = rescaledRates(outer, planned, pretrainingRates(merged, gainExponent)) ?? outer;
+  // The run's η also makes up for what 2-bit updates lose.
+  return { rate, momentum, ...(!isLone(islands) && { plainRate: outer.rate / planned.rate }) };
 }
 
 /** Whether a merge of one island's update only copies its weights, apart from the codec's error. */

@@ -1,3 +1,4 @@
+import { shortestRound } from '../../../outer/elastic.ts';
 import { innerStepsAt } from '../../../outer/settings.ts';
 import { isEndless } from '../../../protocol/run-file/endless.ts';
 import { diskIntervalMs } from '../lifecycle/intervals.ts';
@@ -17,8 +18,8 @@ import { measureRound, upperMedian } from './timing.ts';
  * Plans each round from measured times (`outer.schedule: measured`), for the shortest time to a given loss.
  *
  * A longer round raises the loss, and so does overlap, but less (docs/design/decisions.md). A round is therefore just
- * long enough for overlap to hide the exchange, and never shorter than `roundStepsOf`. Its steps are divided by
- * speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands, unless
+ * long enough for overlap to hide the exchange, and never shorter than `shortestRound`, or than the traffic cap
+ * allows. Its steps are divided by speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands, unless
  * the islands share its steps (`shared-steps.ts`).
  */
 
@@ -40,7 +41,7 @@ const MAX_LONE_BLOCKED_SHARE = 0.005;
 /** Rounds are lengthened to spare the host's disk while the run keeps this many: five times `MANY_ROUNDS`. */
 const MIN_DISK_BOUND_ROUNDS = 200;
 /** Steps of the slowest island. If it waits for merges, rounding them down then costs it at most a tenth of its time. */
-const SLOWEST_STEPS = { waiting: 10, overlapping: 4 };
+const SLOWEST_STEPS = { waiting: 10, overlapping: 4, overlappingAll: 2 };
 /** An island that is lost takes its unmerged steps with it. Only a longer exchange or step, or `LONE_ROUNDS`, exceeds this. */
 const MAX_ROUND_MS = 20 * 60_000;
 /**
@@ -202,7 +203,7 @@ function planOf(
   const speeds = withoutTooSlow(candidates, usualSteps, exchangeMs);
   const [stepMs, slowestMs] = [meanStepMs(speeds, islands), slowestOf(speeds).stepMs];
   const msLeft = Math.max(0, 60_000 * (stop.minutes ?? Number.POSITIVE_INFINITY) - tx.trainedMs);
-  if (schedule.plan === undefined) {
+  if (schedule.plan === undefined && measured!.maxRounds === undefined) {
     const usualMs = Math.min(
       msLeft,
       stepsLeft * (slowestOf(candidates).stepMs + (exchangeMs + blockedMs) / usualSteps),
@@ -211,10 +212,12 @@ function planOf(
   }
   const left = Math.max(1, Math.min(stepsLeft, Math.ceil(msLeft / stepMs)));
   const wanted = Math.ceil(roundMsOf(tx, schedule, speeds, (runStep + left) * stepMs) / stepMs);
+  const knownSteps = runStep + (Number.isFinite(left) ? left : 0);
+  const shortest = shortestRound(outer, usualSteps, knownSteps, islands);
   const length = Math.min(
     lastStep - runStep,
-    wanted <= usualSteps ? usualSteps : evenLength(wanted, left),
-    Math.max(left, usualSteps),
+    Math.max(wanted <= shortest ? shortest : evenLength(wanted, left), cappedLength(tx, left)),
+    Math.max(left, shortest),
   );
   // Steps that overlapped the last merge count toward this round, so it must not be shorter than they are.
   const overlapped = (schedule.plan?.overlapMs ?? 0) / stepMs;
@@ -251,9 +254,15 @@ function planOf(
     creditedSteps,
     maxStepMs: slowestMs,
     overlapMs: overlaps || (isAlone(tx) && wanted > usualSteps) ? Math.max(0, Math.min(maxOverlapMs, usefulMs)) : 0,
+    // Later rounds make up for an island that has overlapped more steps than its next round has.
+    ...(outer.targetRounds !== undefined && left >= 3 * innerSteps && { isOverlapRoundedUp: true }),
     rounds: Math.min(lastStep, runStep + left) / innerSteps,
   };
 }
+
+/** The shortest round that fits the remaining steps into the merges that the traffic cap has left, after this one. */
+const cappedLength = ({ settings, state }: Transition, left: number): number =>
+  Math.ceil(left / Math.max(1, (settings.measured!.maxRounds ?? Number.POSITIVE_INFINITY) - state.merges - 1)) || 0;
 
 /** Leaves room for a change of speed, so that no island has overlapped more steps than its next round has. */
 const MAX_OVERLAP_SHARE = 0.9;
@@ -271,8 +280,8 @@ function roundMsOf(tx: Transition, schedule: MeasuredSchedule, speeds: readonly 
   const [slowestMs, fastestMs] = [slowestOf(speeds).stepMs, fastestOf(speeds).stepMs];
   const neededMs = Math.max(ROUND_EXCHANGES * exchangeMs, blockedMs / BREAK_EVEN_BLOCKED_SHARE, slowestMs);
   const isUnequal = slowestMs > EQUAL_SPEED_RATIO * fastestMs;
-  const slowestSteps =
-    waits || schedule.blockedMs >= exchangeMs / 2 ? SLOWEST_STEPS.waiting : SLOWEST_STEPS.overlapping;
+  const overlapping = outer.targetRounds === undefined ? SLOWEST_STEPS.overlapping : SLOWEST_STEPS.overlappingAll;
+  const slowestSteps = waits || schedule.blockedMs >= exchangeMs / 2 ? SLOWEST_STEPS.waiting : overlapping;
   const idealMs = Math.max(blockedMs / MAX_BLOCKED_SHARE, isUnequal ? slowestSteps * slowestMs : 0);
   // The host stores each merge until the next checkpoint.
   const storedMs = diskIntervalMs(Float32Array.BYTES_PER_ELEMENT * measured!.trainedParameters);

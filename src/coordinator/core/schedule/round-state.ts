@@ -25,8 +25,8 @@ export const countsMeanSteps = ({ settings, trainedMs }: Transition): boolean =>
 export const innerStepsOf = ({ innerSteps, runStep, nextStep }: RoundPlan): number => innerSteps ?? nextStep - runStep;
 
 /** The steps with which an island may overlap the merge of a planned round, in which it takes `steps`. */
-export const plannedOverlapSteps = ({ overlapMs, roundMs }: RoundPlan, steps: number): number =>
-  Math.floor((steps * overlapMs) / roundMs);
+export const plannedOverlapSteps = ({ overlapMs, roundMs, isOverlapRoundedUp }: RoundPlan, steps: number): number =>
+  (isOverlapRoundedUp ? Math.ceil : Math.floor)((steps * overlapMs) / roundMs);
 
 /** Steps by which an island's position in its shard differs from the run's step. */
 export const dataLeadOf = ({ schedule }: RunState, island: string): number =>

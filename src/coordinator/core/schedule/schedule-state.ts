@@ -7,6 +7,8 @@ export interface MeasuredSettings {
   readonly warmUpMs: number;
   /** Parameters that islands train, which determine what a merge and a checkpoint write to disk. */
   readonly trainedParameters: number;
+  /** The merges that `outer.maxTrafficGB` pays for. */
+  readonly maxRounds?: number | undefined;
   /** Maximum share of the time for validation, and for checkpoints. Undefined: the interval in merges is exact. */
   readonly validationShare?: number | undefined;
   readonly checkpointShare?: number | undefined;
@@ -81,6 +83,8 @@ export interface RoundPlan {
   readonly maxStepMs: number;
   /** How long islands may train on during this round's merge; 0 if they wait. */
   readonly overlapMs: number;
+  /** Set with `outer.targetRounds`: an island with few steps may overlap all of them. */
+  readonly isOverlapRoundedUp?: true;
   /** The run's rounds, if all were as long as this one. */
   readonly rounds: number;
 }

@@ -59,12 +59,14 @@ export function measureRound(tx: Transition, updates: readonly MergedUpdate[], r
     samples.push(sample);
   }
   const uploadMs = upperMedian(updates.flatMap(({ island }) => tx.islandOf(island).answerMs ?? []));
+  // In short rounds, most of the time to an upload is the rest of a step, which the download does not repeat.
+  const minUploads = tx.settings.outer.targetRounds === undefined ? MIN_EXCHANGE_UPLOADS : 1;
   const maxValidationMs = (tx.state.evaluateMs ?? 0) * tx.settings.evaluation.parts;
   const validationMs = samples.reduce((max, sample) => Math.max(max, sample.validationMs), 0);
   return {
     ...before,
     islands,
-    exchangeMs: exchangeMsOf(before.exchangeMs, uploadMs, samples),
+    exchangeMs: exchangeMsOf(before.exchangeMs, uploadMs, minUploads, samples),
     blockedMs: smoothed(before.blockedMs || null, lowerMedian(samples.map(({ blockedMs }) => blockedMs))),
     validation: { ...before.validation, costMs: Math.min(maxValidationMs, before.validation.costMs + validationMs) },
   };
@@ -122,10 +124,10 @@ function sampleOf(
 const MIN_STEP_MS = 0.001;
 
 /** The island that finishes last waits only for the exchange, and all others wait longer. */
-function exchangeMsOf(beforeMs: number, uploadMs: number, samples: readonly Sample[]): number {
+function exchangeMsOf(beforeMs: number, uploadMs: number, minUploads: number, samples: readonly Sample[]): number {
   if (beforeMs === 0) return FIRST_EXCHANGE_UPLOADS * uploadMs;
   const seen = samples.flatMap(({ exchangeMs }) => (exchangeMs === undefined ? [] : [exchangeMs]));
-  const minMs = MIN_EXCHANGE_UPLOADS * uploadMs;
+  const minMs = minUploads * uploadMs;
   if (seen.length === 0) return Math.max(minMs, beforeMs);
   if (seen.includes(null)) return Math.max(minMs, HIDDEN_DECAY * beforeMs);
   const seenMs = seen.reduce<number>((min, ms) => Math.min(min, ms!), MAX_EXCHANGE_GROWTH * beforeMs);

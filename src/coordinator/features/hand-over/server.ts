@@ -1,15 +1,15 @@
 import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { isDiscarded } from '../../core/faults/index.ts';
-import { has } from '../../core/persistent-map.ts';
 import { currentPlan } from '../../core/schedule/round-state.ts';
 import { isOver } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
-import { OptimizerStateStore, type StoredState } from './server-state-store.ts';
+import { canHandOver, distrustOf, MAX_TRAINED_PARAMETERS, sendState } from './server-offers.ts';
+import { OptimizerStateStore } from './server-state-store.ts';
 import { StateUploads, uploadTimeoutMs } from './server-uploads.ts';
+import { warmStartFeature } from './server-warm-start.ts';
 
 /** Lets a scheduler decide which islands train. The decisions are logged, so they survive a restart of the host. */
 export interface HandOverControl {
@@ -32,12 +32,10 @@ export interface HandOverFeature extends ServerFeature {
   readonly control: HandOverControl | undefined;
 }
 
-/** The `large-model` limit of the table of feature combinations. The state of such a model has 1.2 GB. */
-const MAX_TRAINED_PARAMETERS = 150e6;
-
 /** Moves the optimizer state from island to island (`protocol/hand-over.ts`). `merge.ts` decides when. */
 export function handOverFeature(context: FeatureContext): HandOverFeature {
-  if (context.options.settings.handsOver !== true) return { control: undefined };
+  const { handsOver, startsWarm } = context.options.settings;
+  if (handsOver !== true) return { control: undefined, ...(startsWarm && warmStartFeature(context)) };
   const handOvers = new HandOvers(context);
   const { uploads } = handOvers;
   return {
@@ -256,23 +254,16 @@ class HandOvers {
       return peer.channel.send({ kind: 'load-optimizer', transfer, bytes: 0, ifNewer, kept: true });
     }
     const stored = await this.#store.newest();
-    if (stored === undefined || isDiscarded(this.#context.state(), stored.model.merges))
-      return reset('the host has none');
-    if (has(this.#context.state().banned, stored.model.key)) return reset(`${stored.model.island} was banned`);
+    if (stored === undefined) return reset('the host has none');
+    const distrust = distrustOf(this.#context.state(), stored);
+    if (distrust !== undefined) return reset(distrust);
     const transfer = ++this.#transfers;
     this.#offers.set(peer, { transfer, from: stored.model.island });
     peer.channel.send({ kind: 'load-optimizer', transfer, bytes: stored.model.bytes, ifNewer });
-    this.#send(peer, stored, transfer).catch((error: unknown) => {
+    const isWanted = (): boolean => this.#context.peers.isThere(peer) && this.#offers.get(peer)?.transfer === transfer;
+    sendState(this.#store, peer, stored, transfer, isWanted).catch((error: unknown) => {
       peer.channel.send({ kind: 'load-optimizer', transfer, bytes: 0, ifNewer });
       reset(reasonOf(error).replace(/\.$/, ''));
-    });
-  }
-
-  #send(peer: Peer, stored: StoredState, transfer: number): Promise<void> {
-    return this.#store.read(stored, async (payload, index) => {
-      const content = { kind: 'optimizer', transfer, index, bytes: stored.model.bytes } as const;
-      await peer.channel.transfer({ content, payload, hash: await contentHash(payload) });
-      return this.#context.peers.isThere(peer) && this.#offers.get(peer)?.transfer === transfer;
     });
   }
 
@@ -314,6 +305,4 @@ class HandOvers {
 /** Islands supply some of the text. */
 const MAX_NOTICES = 100;
 
-const canHandOver = ({ capabilities, relay }: Peer): boolean =>
-  capabilities.includes('hand-over') && relay === undefined;
 const reasonOf = (error: unknown): string => (error instanceof HelioError ? error.what : String(error));

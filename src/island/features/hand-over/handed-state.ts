@@ -4,7 +4,7 @@ import { bfloat16ToFloat32, float32ToBfloat16 } from '../../../ml/tensor/half.ts
 import { elementsOf, type ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
-import { isLongRun, SMALL_STATE_BYTES } from '../../../protocol/hand-over.ts';
+import { handedValueBytes } from '../../../protocol/hand-over.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { packOptimizerState, unpackOptimizerState } from '../verification/optimizer-state.ts';
 
@@ -13,7 +13,7 @@ const HEAD_BYTES = 32;
 
 export function packHandedState(state: TrainerState, runSteps: number): Uint8Array<ArrayBuffer> {
   const exact = packOptimizerState(state);
-  if (!isLongRun(runSteps) || exact.length <= 2 * SMALL_STATE_BYTES) return exact;
+  if (handedValueBytes(exact.length, runSteps) === 4) return exact;
   const moments = float32ToBfloat16(new Float32Array(exact.buffer, HEAD_BYTES));
   return withHeadOf(exact, moments);
 }

@@ -4,6 +4,7 @@ import { z } from 'zod';
 import { combinationNotices } from '../../../config/checks/combination-checks.ts';
 import { checkEnergyPlan } from '../../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../../config/checks/outer-checks.ts';
+import { checkTrafficCap } from '../../../config/checks/traffic-checks.ts';
 import { placeOfModel } from '../../../hub/model.ts';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
@@ -125,6 +126,7 @@ function prepareOpened(
 ): ExternalRun {
   const cut = cutIntoFragments(tensors, job.outer.fragments, job.outer.fragmentation);
   const fragments = withStatistics(cut, statistics);
+  checkTrafficCap(job, fragments);
   const welcomeBytes = JSON.stringify(manifestOf(fragments)).length + WELCOME_RESERVE_BYTES;
   if (welcomeBytes > MAX_WELCOME_BYTES)
     throw new HelioError(

@@ -72,7 +72,7 @@ export function figuresOf(comparisons: readonly Comparison[]): readonly Figure[]
 }
 
 function taskFigures(comparison: Comparison): readonly Figure[] {
-  const { task, pairs, untuned } = comparison;
+  const { task, pairs, untuned, atTunedRate } = comparison;
   const first = pairs[0]!;
   const bySeed = (text: (islands: RunResult, alone: RunResult) => string): string =>
     pairs.map(({ changing, alone }) => text(changing, alone)).join('; ');
@@ -91,9 +91,9 @@ function taskFigures(comparison: Comparison): readonly Figure[] {
       '.traffic',
       mean(pairs.map(({ changing }) => changing.bytes / 1e6)),
       'MB',
-      bySeed(({ bytes, merges, crashes }) => {
+      bySeed(({ bytes, merges, crashes, durationS }) => {
         const sizes = `${merges.length} merges of ${mean(merges).toFixed(1)} islands`;
-        return `${(bytes / 1e6).toFixed(1)} MB, ${sizes}, ${crashes} crashes`;
+        return `${(bytes / 1e6).toFixed(1)} MB, ${sizes}, ${crashes} crashes, ${durationS.toFixed(0)} simulated s`;
       }),
     ),
     figure(
@@ -102,5 +102,15 @@ function taskFigures(comparison: Comparison): readonly Figure[] {
       '%',
       `one island at ${untuned.inner.rate} over ${first.alone.inner.rate}, first seed; islands use ${first.changing.inner.rate}`,
     ),
+    ...(atTunedRate === undefined
+      ? []
+      : [
+          figure(
+            '.same-rate',
+            mean(atTunedRate.map((islands, i) => percentOver(islands, pairs[i]!.alone))),
+            '%',
+            `islands at the baseline's learning rate, ${first.alone.inner.rate}`,
+          ),
+        ]),
   ];
 }

@@ -27,6 +27,8 @@ export interface Comparison {
   readonly pairs: readonly { readonly changing: RunResult; readonly alone: RunResult }[];
   /** One island at the default learning rate, with the first seed. */
   readonly untuned: RunResult;
+  /** For a fine-tune: the changing islands at the baseline's tuned learning rate, by seed. */
+  readonly atTunedRate?: readonly RunResult[] | undefined;
 }
 
 /** The default learning rate of a full fine-tune can be many doublings below a tiny model's best. */
@@ -42,13 +44,8 @@ export class Suite {
   }
 
   async compare(task: Task): Promise<Comparison> {
-    const { seeds, version } = this.#options;
-    const changing = await Promise.all(
-      seeds.map(async (seed) => {
-        const run = await this.#overridden((await this.#runsOf(task, seed)).changing);
-        return this.#train(task, run, version);
-      }),
-    );
+    const { seeds } = this.#options;
+    const changing = await Promise.all(seeds.map((seed) => this.#changing(task, seed)));
     const untuned = await this.#alone(task, seeds[0]!);
     const { optimizer, rate: defaultRate } = untuned.inner;
     // Without the optimizer, a run file's learning rate would choose one.
@@ -63,13 +60,26 @@ export class Suite {
       if (changing.tokens !== alone.tokens)
         throw new Error(`the islands trained on ${changing.tokens} tokens, and the baseline on ${alone.tokens}`);
     }
-    return { task, pairs, untuned };
+    if (task.kind === 'pretraining') return { task, pairs, untuned };
+    const inner = { optimizer, learningRate: best!.rate };
+    return {
+      task,
+      pairs,
+      untuned,
+      atTunedRate: await Promise.all(seeds.map((seed) => this.#changing(task, seed, inner))),
+    };
   }
 
   async #runsOf(task: Task, seed: number) {
     const { size, corpus, seeds } = this.#options;
     const base = task.kind === 'pretraining' ? undefined : await this.#alone(task.base, seeds[0]!);
     return runsOf(task, size, seed, corpus, base?.folder);
+  }
+
+  async #changing(task: Task, seed: number, inner?: object): Promise<Stored<RunResult>> {
+    const { changing } = await this.#runsOf(task, seed);
+    const run = await this.#overridden({ ...changing, runFile: { ...changing.runFile, inner } });
+    return this.#train(task, run, this.#options.version);
   }
 
   async #alone(task: Task, seed: number, inner?: object): Promise<Stored<RunResult>> {

@@ -13,19 +13,31 @@ import { runOurs } from './ours.ts';
 import { type Peer, runPeer } from './peers.ts';
 import { type Side, sideFigures, tables } from './report.ts';
 import type { Run } from './runs.ts';
-import { type Context, lora, noPrefix, pretraining, readme, type Task, table } from './tasks.ts';
+import {
+  type Context,
+  heldOutPretraining,
+  longLora,
+  lora,
+  noPrefix,
+  pretraining,
+  readme,
+  type Task,
+  table,
+} from './tasks.ts';
 import { tune, tuningOf } from './tuning.ts';
 import { EQUAL_TOKENS, figureOf, nextLength, type Rule } from './verdict.ts';
 import { installCheckout, installRelease, type Product, productVersion, WORKSPACE } from './workspace.ts';
 
 interface Section extends Rule {
   readonly task: (context: Context) => Promise<Task>;
-  readonly peer: Peer | 'release';
+  readonly peer: Peer | 'release' | 'one-island';
 }
 
 const RELEASE = '0.5.0';
 const DEFAULT_REPEATS = 3;
 const PRETRAINING = { task: pretraining, lossExponent: 0.15 };
+/** What a user gains by a second machine, at the loss of the first alone. */
+const SECOND_HOME = { peer: 'one-island', kind: 'speedup', target: 1.5, lossTolerance: 0 } as const;
 /** The README's run file has no length to change, so its two sections compare only that run. */
 const SECTIONS: readonly Section[] = [
   { id: 'speedup', ...PRETRAINING, peer: 'single', kind: 'speedup', target: 1.5, lossTolerance: 0.01 },
@@ -34,12 +46,16 @@ const SECTIONS: readonly Section[] = [
   { id: 'readme', task: readme, peer: 'trl', kind: 'time', target: 0.5, lossTolerance: 0 },
   { id: 'overhead', task: table, peer: 'release', kind: 'cpu', target: 0.5 },
   { id: 'speedup-lora', task: lora, peer: 'peft', kind: 'speedup', lossTolerance: 0.01, lossExponent: 0.2 },
+  { id: 'second-home', ...SECOND_HOME, task: heldOutPretraining, lossExponent: 0.15 },
+  { id: 'second-home-pytorch', ...SECOND_HOME, task: heldOutPretraining, lossExponent: 0.15, peer: 'single' },
+  { id: 'second-home-lora', ...SECOND_HOME, task: longLora, lossExponent: 0.2 },
   { id: 'readme-no-prefix', task: noPrefix, peer: 'trl', kind: 'time', lossTolerance: 0 },
 ];
 
 const LABELS: Readonly<Record<string, string>> = {
   ...{ pretraining: 'Pretraining', lora: 'LoRA', readme: 'README', 'no-prefix': 'No shared prefix', table: 'Table' },
   ...{ single: 'One PyTorch machine', torchft: 'torchft', ddp: 'DDP', peft: 'One PEFT machine', trl: 'TRL' },
+  ...{ 'held-out': 'Held-out pretraining', 'long-lora': 'Long LoRA', 'one-island': 'One island' },
   release: `Heliotrope ${RELEASE}`,
 };
 
@@ -93,7 +109,8 @@ async function compare(context: Context, section: Section, repeats: number, side
     const scored = loss === undefined ? '' : `, test loss ${loss.toFixed(3)}`;
     console.error(`  ${key}, run ${runs.length}: ${wallS.toFixed(1)} s, ${cpuS.toFixed(1)} CPU s${scored}`);
   };
-  const runCold = (installed: Product): Promise<Run> => runOurs(context, task, installed, 1, 'cold');
+  const runCold = (installed: Product): Promise<Run> =>
+    runOurs(context, task, installed, task.isLong ? 0.01 : 1, 'cold');
   const ours = new Map<number, readonly Run[]>();
   const addOurs = async (length: number): Promise<void> => {
     const earlier = ours.get(length) ?? [];
@@ -104,6 +121,7 @@ async function compare(context: Context, section: Section, repeats: number, side
   };
   const runOther = async (repeat: number): Promise<Run> => {
     const { peer } = section;
+    if (peer === 'one-island') return runOurs(context, task, product, 1, repeat, true);
     if (peer !== 'release')
       return runPeer(context, task, { peer, hyperparameters: tuningOf(peer).hyperparameters, split: 'test', repeat });
     const release = await installRelease(RELEASE);
@@ -111,7 +129,8 @@ async function compare(context: Context, section: Section, repeats: number, side
     return runOurs(context, task, release, 1, repeat);
   };
 
-  record('heliotrope-cold', 'Heliotrope, empty caches', [await runCold(product)]);
+  const cold = await runCold(product);
+  if (!task.isLong) record('heliotrope-cold', 'Heliotrope, empty caches', [cold]);
   const rule = context.short ? { ...section, lossExponent: undefined } : section;
   const peer: Run[] = [];
   while (peer.length < repeats) {
@@ -122,7 +141,9 @@ async function compare(context: Context, section: Section, repeats: number, side
       await addOurs(length);
   }
   const figure = figureOf(rule, ours, peer);
-  return section.peer === 'release' ? figure : { ...figure, note: `${figure.note}; ${tuningOf(section.peer).note}` };
+  return section.peer === 'release' || section.peer === 'one-island'
+    ? figure
+    : { ...figure, note: `${figure.note}; ${tuningOf(section.peer).note}` };
 }
 
 /** @returns undefined after printing an error */

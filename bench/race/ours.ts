@@ -15,6 +15,7 @@ const RUN_FILE = `${RUN_NAME}.yaml`;
 /**
  * @param share of the peers' tokens
  * @param repeat `cold` empties the machines' caches first, and is not scored. It has to precede the other runs.
+ * @param isAlone whether one of the task's homes trains by itself, without a host
  */
 export function runOurs(
   context: Context,
@@ -22,8 +23,10 @@ export function runOurs(
   { version, command }: Product,
   share: number,
   repeat: number | 'cold',
+  isAlone = false,
 ): Promise<Run> {
-  const runFile = task.runFile(share);
+  const runFile = task.runFile(share, isAlone ? 1 : undefined);
+  const hasHomes = task.hasHomes && !isAlone;
   const inputs = [version, runFile, task.files, task.scoring?.test, repeat, context.short];
   return kept<Run>(`${task.id}-heliotrope`, inputs, async (folder) => {
     const homes = path.join(WORKSPACE, `homes-${task.id}-${version}${context.short ? '-short' : ''}`);
@@ -32,15 +35,15 @@ export function runOurs(
       ...{ name, threads, upBitsPerS },
       home: path.join(homes, name),
     });
-    const options = task.hasHomes
+    const options = hasHomes
       ? [machine('host', 1), machine('home-1', 1, UPLINK_BITS_PER_S), machine('home-2', 1, UPLINK_BITS_PER_S)]
-      : [machine('host', availableParallelism())];
+      : [machine('host', isAlone ? 1 : availableParallelism())];
     const cost = await withMachines(context.python, folder, options, async ([host, ...others]) => {
       writeFileSync(path.join(host!.folder, RUN_FILE), runFile);
       for (const file of task.files) copyFileSync(file, path.join(host!.folder, path.basename(file)));
-      return task.hasHomes
+      return hasHomes
         ? serve(command, host!, others)
-        : costOf([], [await host!.run([...command, 'train', RUN_FILE])]);
+        : costOf([], [await host!.run([...command, 'train', RUN_FILE, ...(isAlone ? ['--threads', '1'] : [])])]);
     });
 
     const model = path.join(folder, 'host/runs', RUN_NAME);
@@ -52,7 +55,7 @@ export function runOurs(
       hashOfFiles([tokenizerFile]) !== hashOfFiles([path.join(model, 'tokenizer.json')])
     )
       throw new Error(`The run in ${model} has another tokenizer than the peers' ${tokenizerFile}.`);
-    const traces = globSync(`${task.hasHomes ? folder : `${model}/islands`}/*/trace.json`).map(spansIn);
+    const traces = globSync(`${hasHomes ? folder : `${model}/islands`}/*/trace.json`).map(spansIn);
     const loss =
       repeat === 'cold' || scoring === undefined ? undefined : await score(context.python, model, scoring.test);
     for (const weights of globSync(`${model}/{*.safetensors,checkpoint*}`)) rmSync(weights, { recursive: true });

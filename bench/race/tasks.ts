@@ -24,8 +24,10 @@ export interface Task {
   readonly id: string;
   /** Whether two homes join a host. Otherwise `heliotrope train` has the whole machine. */
   readonly hasHomes: boolean;
-  /** @param share of the peers' tokens */
-  runFile(share: number): string;
+  /** @param share of the peers' tokens @param islands that share them. Default: the task's own number. */
+  runFile(share: number, islands?: number): string;
+  /** Set for a task of many minutes, whose caches a brief run fills. */
+  readonly isLong?: boolean;
   /** Files that lie beside the run file. */
   readonly files: readonly string[];
   /** For the peers' scripts. A path changes when the content of its file does. */
@@ -57,13 +59,32 @@ const jsonLines = (name: string, lines: readonly string[]): Promise<string> =>
   fileWith(name, lines.map((line) => `${line.trimEnd()}\n`).join(''));
 
 /** A new Llama of 1.14 M parameters on five novels. A sixth is the test text. */
-export async function pretraining(context: Context): Promise<Task> {
-  const steps = context.short ? 12 : 300;
+export function pretraining(context: Context): Promise<Task> {
   const names = readdirSync(dataFile('austen')).filter((name) => name.endsWith('.txt') && name !== TEST_NOVEL);
   const novels = names.toSorted().map((name) => dataFile(`austen/${name}`));
+  const size = { model: { layers: 5, width: 128, heads: 4 }, tokenizer: { vocabularySize: 1_024 } };
+  return newModel(context, 'pretraining', size, novels, dataFile(`austen/${TEST_NOVEL}`));
+}
+
+/** A model and a text on which no default was chosen. The novel's last tenth is the test text. */
+export async function heldOutPretraining(context: Context): Promise<Task> {
+  const text = readFileSync(dataFile('moby-dick/moby-dick.txt'), 'utf8');
+  const cut = text.indexOf('\n', 0.9 * text.length);
+  const [train, test] = [await fileWith('novel.txt', text.slice(0, cut)), await fileWith('test.txt', text.slice(cut))];
+  const size = { model: { layers: 3, width: 192, heads: 3 }, tokenizer: { vocabularySize: 512 } };
+  return newModel(context, 'held-out', size, [train], test);
+}
+
+async function newModel(
+  context: Context,
+  id: string,
+  size: object,
+  novels: readonly string[],
+  test: string,
+): Promise<Task> {
+  const steps = context.short ? 12 : 300;
   const settings = {
-    model: { layers: 5, width: 128, heads: 4 },
-    tokenizer: { vocabularySize: 1_024 },
+    ...size,
     ...{ data: { paths: novels }, sequenceLength: SEQUENCE_LENGTH, batchSize: BATCH_SIZE, islands: HOMES },
   };
   const shape = await shapeOf(context, settings);
@@ -76,14 +97,15 @@ export async function pretraining(context: Context): Promise<Task> {
   }
   const windows = { tokenizer: shape, sequenceLength: SEQUENCE_LENGTH, sequences: context.short ? 16 : 512 };
   return {
-    id: 'pretraining',
+    id,
     hasHomes: true,
-    runFile: (share) => JSON.stringify({ ...settings, stop: { steps: Math.round(share * steps) } }),
+    runFile: (share, islands = HOMES) =>
+      JSON.stringify({ ...settings, islands, stop: { steps: Math.round((share * steps * HOMES) / islands) } }),
     files: [],
     peerSettings: { shape, train, steps, sequenceLength: SEQUENCE_LENGTH, globalBatchSize: HOMES * BATCH_SIZE },
     scoring: {
       validation: { ...windows, texts: validation },
-      test: { ...windows, texts: [dataFile(`austen/${TEST_NOVEL}`)] },
+      test: { ...windows, texts: [test] },
     },
     tokenizerFile: path.join(shape, 'tokenizer.json'),
   };
@@ -148,13 +170,23 @@ async function fineTune({ python, checkout, short }: Context, task: FineTune): P
 }
 
 /** SmolLM2-135M with LoRA on two homes, for one epoch of WordNet's prompts and completions. */
-export function lora(context: Context): Promise<Task> {
+export const lora = (context: Context): Promise<Task> => definitions(context, 'lora', 500);
+
+/** The same on all records but those on which the peers are tuned. */
+export const longLora = async (context: Context): Promise<Task> => ({
+  ...(await definitions(context, 'long-lora', 3_488, LONG_EPOCHS)),
+  isLong: true,
+});
+const LONG_EPOCHS = 2;
+
+function definitions(context: Context, id: string, records: number, epochs = 1): Promise<Task> {
   const [base, dataName] = ['HuggingFaceTB/SmolLM2-135M', 'definitions.jsonl'];
   return fineTune(context, {
-    ...{ id: 'lora', base, dataName, hasHomes: true, scoredRecords: 512 },
-    runFile: (epochs) => JSON.stringify({ model: base, data: dataName, islands: HOMES, stop: { epochs } }),
-    records: linesOf(dataFile('wordnet/train.jsonl')).slice(0, context.short ? 36 : 500),
-    toRecords: (definitions) => definitions,
+    ...{ id, base, dataName, hasHomes: true, scoredRecords: 512 },
+    runFile: (share, islands = HOMES) =>
+      JSON.stringify({ model: base, data: dataName, islands, stop: { epochs: share * epochs } }),
+    records: linesOf(dataFile('wordnet/train.jsonl')).slice(0, context.short ? 36 : records),
+    toRecords: (lines) => lines,
   });
 }
 

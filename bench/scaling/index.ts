@@ -57,7 +57,14 @@ export function scaling(options: BenchOptions): Promise<boolean> {
             study.ofDataParallel(`data-parallel.${islands}`, islands),
       ),
     ),
-    section('pretraining', PRETRAINING, (study) => study.ofIslands('pretraining.4', 4, 70)),
+    section(
+      'pretraining',
+      PRETRAINING,
+      ...[2, 4, 8].map(
+        (islands) => (study: Study) =>
+          study.ofIslands(`pretraining.${islands}`, islands, islands === 4 ? 70 : undefined),
+      ),
+    ),
     section('published', PUBLISHED, (study) => study.ofIslands('published.4', 4, 65)),
   ];
   return runSections('scaling', sections, options);

@@ -37,6 +37,8 @@ import {
 
 const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
+/** One island's default for untied embeddings, as a share of Muon's learning rate. */
+const ONE_ISLAND_ADAM_SHARE = 0.4;
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
 
 const SECTIONS: readonly Section[] = [
@@ -75,9 +77,11 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const runFile = runFileOf(workload, CORPUS, { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE });
   const open = await train('islands', runFile, VOLUNTEERS, workload.minStepMs);
   const defaults = storedJobOf(runFolderIn(open)).inner;
+  // Several islands raise AdamW's learning rate to make up for their averaging, which one island does not need.
+  const adamLearningRate = ONE_ISLAND_ADAM_SHARE * defaults.rate;
   // Each trial is a complete run of the same model, because narrower models and shorter runs favor other rates.
   const trials = await searchRate(defaults.rate, async (rate) => {
-    const baseline = baselineRunFileOf(workload, CORPUS, { learningRate: rate, adamLearningRate: defaults.adamRate });
+    const baseline = baselineRunFileOf(workload, CORPUS, { learningRate: rate, adamLearningRate });
     const folder = await train(`baseline-${rate}`, baseline, ONE_MACHINE);
     const validationLoss = lossOn('validation', folder, sequenceLength);
     console.error(`  validation loss at learning rate ${rate}: ${validationLoss.toFixed(4)}`);
@@ -147,7 +151,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
     ),
     ...trials.map(({ rate, validationLoss }) => ({
       ...{ id: `pretraining.baseline.validation-loss.${rate}`, value: validationLoss, unit: 'nats/token' },
-      ...{ target: null, met: null, note: `AdamW at ${defaults.adamRate}, as on the islands` },
+      ...{ target: null, met: null, note: `AdamW at ${adamLearningRate}; islands: ${defaults.adamRate}` },
     })),
   ];
 }

@@ -4,16 +4,23 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument } from 'yaml';
 import { checkOuter } from '../config/checks/outer-checks.ts';
+import { checkTrafficCap } from '../config/checks/traffic-checks.ts';
 import { parseRunFile, resolveJob } from '../config/run-file.ts';
 import { readSource } from '../config/source-file.ts';
 import { WorldFolder } from '../launch/simulated/world-folder.ts';
 import { surroundingsOf } from '../launch/simulated/world-surroundings.ts';
 import { targetUpdates } from '../outer/sampling.ts';
+import { maxRoundsOf } from '../outer/traffic.ts';
 import { effectiveTokens } from '../plan/index.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { writeReport } from '../run/views/write-report.ts';
 import { parseSpeed } from '../simulate/homes/site-clock.ts';
-import { type SimulateWorldOptions, type SimulationProgress, simulateWorld } from '../simulate/simulation.ts';
+import {
+  equalFragments,
+  type SimulateWorldOptions,
+  type SimulationProgress,
+  simulateWorld,
+} from '../simulate/simulation.ts';
 import type { CurvePoint, SimulationObserver, WorldDescription, WorldOutcome } from '../simulate/world/description.ts';
 import { membersOf, parseWorld, type WorldFile, worldOf } from '../simulate/world-file.ts';
 import { HelioError } from '../util/errors.ts';
@@ -137,11 +144,17 @@ const islandsIn = (source: string, file: string): number => parseRunFile(source,
 export function describe(world: WorldFile, file: string): WorldDescription {
   const { steps, days, parameters, tokensPerStep, leaseS } = world.run;
   // Secure aggregation does not change the sum, so it is not simulated.
-  const { secureAggregation: _, ...outer } = jobOf(world.run, countOf(world.islands), file).outer;
-  const measured = outer.schedule === 'measured' ? { warmUpMs: 0, trainedParameters: parameters } : undefined;
+  const job = jobOf(world.run, countOf(world.islands), file);
+  const { secureAggregation: _, ...outer } = job.outer;
+  const fragments = equalFragments({ parameters, outer });
+  checkTrafficCap(job, fragments);
+  const maxRounds = maxRoundsOf(outer, fragments);
+  const measured =
+    outer.schedule === 'measured' ? { warmUpMs: 0, trainedParameters: parameters, maxRounds } : undefined;
   const more = {
     seed: world.seed,
     ...(measured && { measured }),
+    ...(outer.warmStart === true && { startsWarm: true as const }),
     stop: days === undefined ? {} : { minutes: days * 24 * 60 },
   };
   const run = { outer, steps, parameters, tokensPerStep, leaseMs: 1_000 * leaseS, more };

@@ -197,18 +197,18 @@ const byAveraging = ({ outer }: Run): string => `because outer.averaging is ${ou
 const OUTER: Rules = [
   {
     names: ['outer.gainExponent'],
-    when: (run) => run.model.base !== undefined || !isPlainRounds(run.outer),
-    why: 'because it applies only to a new model in plain synchronous rounds',
+    when: (run) => !isPlainRounds(run.outer),
+    why: 'because it applies only to plain synchronous rounds',
   },
   {
     names: ['outer.targetRounds'],
-    when: ({ outer }) => outer.schedule !== 'measured',
+    when: ({ outer }) => outer.schedule !== 'measured' || !isPlainRounds(outer),
     why: 'without the measured schedule',
     or: 'lower outer.innerSteps',
   },
   {
     names: ['outer.warmStart'],
-    when: (run) => run.place !== undefined && run.outer.warmStart === true && !startsWarm(run),
+    when: (run) => (run.place !== undefined || run.data.private) && run.outer.warmStart === true && !startsWarm(run),
     why: 'because it needs several islands with assigned data ranges, and no DP-SGD',
   },
   {
@@ -364,7 +364,7 @@ const BY_PLACE: Rules = [
     or: 'set islands to 1',
   },
   {
-    names: [...WEIGHT_KEYS, 'outer.stepsBySpeed', 'outer.graceS'],
+    names: [...WEIGHT_KEYS, 'outer.stepsBySpeed', 'outer.graceS', 'outer.targetRounds'],
     when: (run) => run.place !== undefined && (run.rl?.learners ?? run.islands) === 1,
     why: 'because only one island trains',
   },

@@ -16,10 +16,20 @@ export const roundTrafficBytes = (
     (fragment) => codecFor(upCodec, fragment).mostBytes + codecFor(mergedCodec(outer), fragment).mostBytes,
   );
 
-/** A round's traffic with the larger of the codecs that an island may be asked for. */
-export const maxRoundTrafficBytes = (outer: OuterSettings, fragments: readonly Fragment[]): number =>
-  Math.max(roundTrafficBytes(outer, fragments), roundTrafficBytes(outer, fragments, outer.fastLinkCodec));
+/** Schedule messages, progress reports and a receipt: about 2.6 kB in a run of two islands. */
+const ROUND_MESSAGE_BYTES = 3_000;
+
+/** The traffic for this many rounds, with the larger of the codecs that an island may be asked for. */
+export function maxTrafficBytes(outer: OuterSettings, fragments: readonly Fragment[], rounds: number): number {
+  const payloads = [outer.upCodec, outer.fastLinkCodec].map((codec) => roundTrafficBytes(outer, fragments, codec));
+  // Islands download the final weight average in float32, to validate it.
+  const average = outer.tailAverage > 0 ? bytesPerRound(outer, fragments, ({ elements }) => 4 * elements) : 0;
+  return average + rounds * (Math.max(...payloads) + ROUND_MESSAGE_BYTES);
+}
 
 /** @returns undefined without a traffic cap */
-export const maxRoundsOf = (outer: OuterSettings, fragments: readonly Fragment[]): number | undefined =>
-  outer.maxTrafficGB && Math.floor((1e9 * outer.maxTrafficGB) / maxRoundTrafficBytes(outer, fragments));
+export function maxRoundsOf(outer: OuterSettings, fragments: readonly Fragment[]): number | undefined {
+  if (outer.maxTrafficGB === undefined) return undefined;
+  const fixedBytes = maxTrafficBytes(outer, fragments, 0);
+  return Math.floor((1e9 * outer.maxTrafficGB - fixedBytes) / (maxTrafficBytes(outer, fragments, 1) - fixedBytes));
+}

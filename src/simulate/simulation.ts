@@ -271,7 +271,8 @@ function settingsOf(description: WorldDescription, fragments: readonly Fragment[
   };
 }
 
-function equalFragments({ parameters, outer }: SimulatedRun): readonly Fragment[] {
+/** The fragments of a model of which only the size is known. */
+export function equalFragments({ parameters, outer }: Pick<SimulatedRun, 'parameters' | 'outer'>): readonly Fragment[] {
   const ofModel = Array.from({ length: outer.fragments }, () => Math.ceil(parameters / outer.fragments));
   // Shared optimizer momentum is about as large as the model, since nearly all parameters are in matrices.
   const sizes = outer.shareMomentumEvery === undefined ? ofModel : [...ofModel, parameters];

@@ -132,6 +132,10 @@ describe('a run file without outer settings', () => {
     { gainExponent: 0.5, targetRounds: 256 },
   ])('keeps its values when a default is spelled out: %o', (outer) => expect(jobOf({ outer })).toEqual(jobOf({})));
 
+  it("does not shorten the file's own rounds", () => {
+    expect(jobOf({ outer: { schedule: 'measured', innerSteps: 50 } }).outer.targetRounds).toBeUndefined();
+  });
+
   it('keeps the rule of 0.6.0 in a file that spells out its outer step', () => {
     const outer = { rate: 1.07, momentum: 0.7 };
     expect(jobOf({ outer }).outer).toEqual({ ...jobOf({}).outer, ...outer, gainExponent: undefined });

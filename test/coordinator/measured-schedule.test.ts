@@ -74,6 +74,13 @@ describe('a long run', () => {
     expect(slow.leastBusy).toBeGreaterThan(0.9);
   });
 
+  it('keeps a traffic cap', () => {
+    const { islands, mergedSteps } = simulate(10e6, 400, [300, 600], { maxTrafficGB: 0.1 });
+    expect(mergedSteps).toBe(800);
+    // An island also downloads the float32 model when it joins.
+    for (const { upBytes, downBytes } of islands) expect((upBytes + downBytes - 40e6) / 0.1e9).toBeCloseTo(0.95, 1);
+  });
+
   it("keeps a lone island's link idle: a day of an 8 B model's adapter has rounds of nearly an hour", () => {
     const plain = { rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32' };
     const { roundS, exchangeS } = simulate(42e6, 42_000, [1_000], plain).decisions.at(-1)!;

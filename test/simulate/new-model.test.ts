@@ -1,6 +1,11 @@
 /** Real training of a tiny new model in simulated time, with the settings that a user gets. */
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
 import { expect, it } from 'vitest';
 import { trainSimulated } from '../../bench/scaling/simulated-run.ts';
+import { planLines } from '../../src/cli/common/estimate-text.ts';
+import { planRun } from '../../src/launch/estimate/dry-run.ts';
+import { ROOT, scratch } from '../e2e/command.ts';
 
 const runFile = (outer: object, stop: object = { totalSteps: 400 }) => ({
   ...{ model: { layers: 1, hiddenSize: 16, heads: 1, tieEmbeddings: false }, tokenizer: { vocabularySize: 260 } },
@@ -8,8 +13,8 @@ const runFile = (outer: object, stop: object = { totalSteps: 400 }) => ({
   ...{ stop, outer, evaluation: { everyMerges: 1e6, tokens: 256 } },
 });
 const steady = [3_000, 4_000].map((stepMs) => ({ stepMs }));
-/** 12,464 parameters in int4, with one scale per 256, in both directions. */
-const ROUND_BYTES = 2 * (12_464 / 2 + 4 * Math.ceil(12_464 / 256));
+/** 12,464 parameters in int4, with one scale per 256, in both directions, and 3 kB for messages. */
+const ROUND_BYTES = 3_000 + 2 * (12_464 / 2 + 4 * Math.ceil(12_464 / 256));
 
 it('keeps the traffic cap with fewer islands than planned, and trains all steps', async () => {
   const free = await trainSimulated(runFile({}), steady.concat({ stepMs: 5_000 }));
@@ -20,10 +25,12 @@ it('keeps the traffic cap with fewer islands than planned, and trains all steps'
 });
 
 it.each([
-  [{ maxTrafficGB: 1e-5 }, undefined, /pays for fewer than 2 merges/],
+  [{ maxTrafficGB: 1e-5 }, undefined, /pays for fewer than the 2 merges/],
+  [{ maxTrafficGB: 1e-4, startSteps: 30, schedule: 'measured' }, undefined, /fewer than the 32 merges/],
   [{ maxTrafficGB: 1, innerSteps: 7 }, undefined, /needs the measured schedule/],
-  [{ maxTrafficGB: 1 }, { steps: 'endless' }, /no known length/],
-])('refuses a traffic cap that it cannot keep: %j', async (outer, stop, what) => {
+  [{ maxTrafficGB: 1 }, { minutes: 5 }, /no known number of steps/],
+  [{ gainExponent: 1, strategy: 'diloco' }, undefined, /which this run does not use/],
+])('refuses a setting that it cannot honor: %j', async (outer, stop, what) => {
   await expect(trainSimulated(runFile(outer, stop), steady)).rejects.toThrow(what);
 });
 
@@ -38,4 +45,25 @@ it('gives an island that returns from a crash an optimizer state, and counts its
   expect(warm.loss).not.toBe(cold.loss);
   // At least one moment per parameter is uploaded and downloaded.
   expect(warm.bytes - cold.bytes).toBeGreaterThan(2 * 4 * 12_464);
+});
+
+it('estimates the traffic with and without a cap', async () => {
+  const folder = scratch();
+  const estimate = async (outer: object) => {
+    const file = path.join(folder, 'run.yaml');
+    const data = { paths: path.join(ROOT, 'data/austen/persuasion.txt') };
+    writeFileSync(file, JSON.stringify({ ...runFile(outer, { totalSteps: 3_072 }), data }));
+    return planLines(
+      (await planRun(file, undefined, {
+        environment: { ...process.env, HELIOTROPE_HOME: folder },
+        signal: new AbortController().signal,
+      }))!,
+      String,
+    ).join('\n');
+  };
+  // 1,024 steps per island, in rounds of 16 or 4 steps.
+  expect(await estimate({})).toMatch(/64 merges of 12.9 kB.*\n.*up to 3.29 MB if the links allow/);
+  const capped = await estimate({ maxTrafficGB: (12.5 * ROUND_BYTES) / 1e9 });
+  expect(capped).toMatch(/12 merges of 12.9 kB.*\n.*capped at 198 kB/);
+  expect(capped).toContain('outer.maxTrafficGB turns off outer.warmStart');
 });

@@ -44,7 +44,14 @@ export function checkOuter(job: Job): void {
   const { outer, inner, islands } = job;
   const { quorum, overlapSteps, innerSteps, fragments, localShare, oneStepDelay, maxStaleness, exactOverlap } = outer;
   const sparse = sparseCodecOf(outer);
+  const isNewModel = ['llama', 'gpt2'].includes(job.model.architecture) && job.model.base === undefined;
   const rules: readonly Rule[] = [
+    {
+      broken: outer.gainExponent !== undefined && !(isNewModel && outer.adaptiveRates !== undefined),
+      keys: ['outer.gainExponent'],
+      what: 'outer.gainExponent belongs to the default outer step of a new language model with Muon, which this run does not use.',
+      remedy: 'Remove it, and set outer.learningRate and outer.momentum instead.',
+    },
     {
       broken: quorum !== 'all' && quorum > islands,
       keys: ['outer.quorum'],

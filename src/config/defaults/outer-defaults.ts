@@ -98,11 +98,9 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
       }),
     rule.isTuned &&
       features.isMeasured &&
+      innerSteps === usualSteps &&
       outer("more merges lower a new model's loss, as far as the links carry them", { targetRounds: TARGET_ROUNDS }),
-    rule.isTuned &&
-      features.hasRanges &&
-      islands > 1 &&
-      outer('an empty optimizer state raises the loss of a new model', { warmStart: true }),
+    rule.isTuned && features.hasRanges && islands > 1 && warmStartOf(file),
     weighsByExamples(file) && outer('sites count by the size of their data, as in FedAvg', { weightByExamples: true }),
     privacy !== undefined &&
       because('the least noise with which ε lasts for all merges', 'outer.differentialPrivacy', {
@@ -119,6 +117,13 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
     hasOwnStep: ownSetting(file, { ...preset, ...step }, STEP_KEYS) !== undefined,
     isStored: isStored(file),
   };
+}
+
+function warmStartOf({ outer: { maxTrafficGB, warmStart } }: RunFile): Choice {
+  if (maxTrafficGB === undefined || warmStart !== undefined)
+    return outer('an empty optimizer state raises the loss of a new model', { warmStart: true });
+  const why = 'the cap cannot limit how often an island uploads its optimizer state';
+  return because(why, 'outer', {}, `outer.maxTrafficGB turns off outer.warmStart, because ${why}.`);
 }
 
 const FEDAVG_FAMILY: readonly string[] = ['fedavg', 'fedavgm', 'fedadam', 'fedyogi', 'fedprox', 'scaffold'];

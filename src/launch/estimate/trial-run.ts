@@ -156,6 +156,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
       ...job.outer,
       // The trial times rounds of a known length.
       schedule: job.outer.schedule === 'fixed' ? 'fixed' : undefined,
+      maxTrafficGB: undefined,
       innerSteps,
       startSteps: 0,
       overlapSteps: Math.min(overlapSteps, innerSteps - 1),

@@ -101,7 +101,9 @@ function overlappingIfSet(job: Job, written: WrittenOuter): Job {
 }
 
 interface WrittenOuter {
-  readonly outer?: { readonly adaptiveOverlap?: unknown; readonly schedule?: unknown };
+  readonly outer?: { readonly adaptiveOverlap?: unknown; readonly schedule?: unknown; readonly maxTrafficGB?: unknown };
 }
 
-const isScheduleSet = ({ outer }: WrittenOuter): boolean => outer?.schedule === 'measured';
+/** Only the measured schedule keeps a traffic cap. */
+const isScheduleSet = ({ outer }: WrittenOuter): boolean =>
+  outer?.schedule === 'measured' || outer?.maxTrafficGB !== undefined;

@@ -150,19 +150,19 @@ export const outerFields = {
   targetRounds: count(1_000_000)
     .optional()
     .describe(
-      'With the measured schedule, rounds get shorter than innerSteps until the run has about this many, as far as no island has to wait. Default: 256 for a new language model with the default strategy.',
+      'With the measured schedule, rounds get shorter than innerSteps until the run has about this many, as far as no island has to wait. 1 turns that off. Default: 256 for a new language model with the default strategy and innerSteps.',
     ),
   maxTrafficGB: positive
     .max(1e9)
     .optional()
     .describe(
-      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. Downloads of the model, data and optimizer state are not counted. Default: no cap.',
+      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. The run needs a number of steps or epochs. Downloads of the model and the data are not counted. Default: no cap.',
     ),
   warmStart: z
     .boolean()
     .optional()
     .describe(
-      "An island that joins a run in progress starts with another island's optimizer state. Default: true for a new language model with the default strategy and assigned data ranges.",
+      "An island that joins a run in progress starts with another island's optimizer state. Default: true for a new language model with the default strategy and assigned data ranges, unless maxTrafficGB is set.",
     ),
   momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
   secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),

@@ -216,12 +216,15 @@ function planOf(
   const shortest = shortestRound(outer, usualSteps, knownSteps, islands);
   const length = Math.min(
     lastStep - runStep,
-    Math.max(wanted <= shortest ? shortest : evenLength(wanted, left), cappedLength(tx, left)),
+    wanted <= shortest ? shortest : evenLength(wanted, left),
     Math.max(left, shortest),
   );
   // Steps that overlapped the last merge count toward this round, so it must not be shorter than they are.
   const overlapped = (schedule.plan?.overlapMs ?? 0) / stepMs;
-  const innerSteps = Math.min(lastStep - runStep, Math.max(length, Math.floor(overlapped)));
+  const innerSteps = Math.min(
+    lastStep - runStep,
+    Math.max(length, Math.floor(overlapped), cappedLength(tx, lastStep - runStep)),
+  );
   const roundMs = innerSteps * stepMs;
   const overlaps =
     outer.adaptiveOverlap !== false && exchangeMs >= Math.max(MIN_OVERLAPPED_MS, MIN_OVERLAPPED_SHARE * roundMs);
@@ -261,8 +264,10 @@ function planOf(
 }
 
 /** The shortest round that fits the remaining steps into the merges that the traffic cap has left, after this one. */
-const cappedLength = ({ settings, state }: Transition, left: number): number =>
-  Math.ceil(left / Math.max(1, (settings.measured!.maxRounds ?? Number.POSITIVE_INFINITY) - state.merges - 1)) || 0;
+function cappedLength({ settings, state }: Transition, stepsLeft: number): number {
+  const { maxRounds } = settings.measured!;
+  return maxRounds === undefined ? 0 : Math.ceil(stepsLeft / Math.max(1, maxRounds - state.merges - 1));
+}
 
 /** Leaves room for a change of speed, so that no island has overlapped more steps than its next round has. */
 const MAX_OVERLAP_SHARE = 0.9;

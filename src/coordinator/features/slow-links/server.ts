@@ -22,6 +22,8 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
     return fastLinkCodec !== undefined && isDirect ? [...new Set([...fallbacks, fastLinkCodec])] : fallbacks;
   }
 
+  let isOverCap = false;
+
   function reportUplink(peer: Peer, name: string): void {
     const { upBitsPerS: cap, relay, relayed, capabilities } = peer;
     const upBitsPerS = uplinkOf(peer);
@@ -42,6 +44,14 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
         peer.upBitsPerS = upBitsPerS;
         reportUplink(peer, island);
       },
+    },
+    onRecord({ kind }) {
+      const maxRounds = settings.measured?.maxRounds ?? Number.POSITIVE_INFINITY;
+      if (kind !== 'merge' || isOverCap || state().merges - (state().means ?? 0) <= maxRounds) return;
+      isOverCap = true;
+      options.onNotice?.(
+        `The run has exceeded outer.maxTrafficGB, which pays for ${maxRounds} merges. It trains its remaining steps in as few rounds as it can.`,
+      );
     },
     welcome(message, peer) {
       const thriftyCodecs = [...otherCodecsOf(peer)];

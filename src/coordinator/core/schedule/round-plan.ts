@@ -36,6 +36,8 @@ const MIN_LINK_BOUND_ROUNDS = 4;
 /** In a run that keeps this many rounds, their length hardly affects the loss, and smaller waits are removed too. */
 const MANY_ROUNDS = 40;
 const MAX_BLOCKED_SHARE = 0.02;
+/** The same for a new model with `outer.targetRounds`, which gains more by the added merges than this costs. */
+const MAX_SHORT_ROUND_BLOCKED_SHARE = 0.05;
 /** The same for a lone island, whose loss does not depend on the round's length at all. */
 const MAX_LONE_BLOCKED_SHARE = 0.005;
 /** Rounds are lengthened to spare the host's disk while the run keeps this many: five times `MANY_ROUNDS`. */
@@ -285,9 +287,11 @@ function roundMsOf(tx: Transition, schedule: MeasuredSchedule, speeds: readonly 
   const [slowestMs, fastestMs] = [slowestOf(speeds).stepMs, fastestOf(speeds).stepMs];
   const neededMs = Math.max(ROUND_EXCHANGES * exchangeMs, blockedMs / BREAK_EVEN_BLOCKED_SHARE, slowestMs);
   const isUnequal = slowestMs > EQUAL_SPEED_RATIO * fastestMs;
-  const overlapping = outer.targetRounds === undefined ? SLOWEST_STEPS.overlapping : SLOWEST_STEPS.overlappingAll;
+  const shortens = outer.targetRounds !== undefined;
+  const overlapping = shortens ? SLOWEST_STEPS.overlappingAll : SLOWEST_STEPS.overlapping;
   const slowestSteps = waits || schedule.blockedMs >= exchangeMs / 2 ? SLOWEST_STEPS.waiting : overlapping;
-  const idealMs = Math.max(blockedMs / MAX_BLOCKED_SHARE, isUnequal ? slowestSteps * slowestMs : 0);
+  const maxBlockedShare = shortens && speeds.length > 1 ? MAX_SHORT_ROUND_BLOCKED_SHARE : MAX_BLOCKED_SHARE;
+  const idealMs = Math.max(blockedMs / maxBlockedShare, isUnequal ? slowestSteps * slowestMs : 0);
   // The host stores each merge until the next checkpoint.
   const storedMs = diskIntervalMs(Float32Array.BYTES_PER_ELEMENT * measured!.trainedParameters);
   const knownRunMs = isEndless(tx.settings.steps) ? Math.min(runMs, tx.trainedMs) : runMs;

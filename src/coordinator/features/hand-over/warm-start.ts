@@ -8,9 +8,10 @@ export const MAX_UPLOAD_SHARE = 0.05;
 /** A joining island waits for the state for this share of the run's time, within these limits. */
 const WAIT = { share: 0.05, minMs: 15_000, maxMs: 300_000 };
 
+/** In whole milliseconds, which timers require. */
 export function maxWaitMs({ schedule }: RunState): number {
   const runMs = schedule?.plan === undefined ? 0 : schedule.plan.rounds * schedule.plan.roundMs;
-  return Math.min(WAIT.maxMs, Math.max(WAIT.minMs, WAIT.share * runMs));
+  return Math.min(WAIT.maxMs, Math.max(WAIT.minMs, Math.round(WAIT.share * runMs)));
 }
 
 /**

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { expect, it, onTestFinished } from 'vitest';
+import { maxWaitMs } from '../../../../src/coordinator/features/hand-over/warm-start.ts';
 import { explainedStatus } from '../../../../src/protocol/status.ts';
 import { type Hosted, hosted, Puppet } from '../../hosted.ts';
 
@@ -80,4 +81,9 @@ it('keeps the order of the messages of an island that pauses while it waits', as
   const statuses = () =>
     run.records.flatMap((each) => (each.kind === 'island' && each.island === 'barn' ? each.status : []));
   await expect.poll(statuses).toEqual(['joining', 'training', 'away']);
+});
+
+it('waits a twentieth of a planned run, as a delay that a timer accepts', () => {
+  const waitOf = (rounds: number) => maxWaitMs({ schedule: { plan: { rounds, roundMs: 20_000.123 } } });
+  expect([1, 100, 1e6].map(waitOf)).toEqual([15_000, 100_001, 300_000]);
 });

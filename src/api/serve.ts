@@ -88,11 +88,12 @@ function warnOfChanges(
   const { islands } = countsIslands && !(awaitsData(job) && isDefault(run.job, 'islands')) ? run.job : before;
   // Defaults that follow from the data were settled when the run began, so they are not compared.
   const written = writtenOf(job);
-  const { dataAssignment } = before.outer;
+  const { dataAssignment, warmStart } = before.outer;
+  const fromData = { ...(dataAssignment && { dataAssignment }), ...(warmStart && { warmStart }) };
   const { evaluation = {}, stop } = written;
   const explicit: Readonly<Record<string, unknown>> = awaitsData(job)
     ? { ...written, islands, stop: { ...(stop as object), epochs: undefined } }
-    : { ...job, islands, evaluation, outer: { ...(dataAssignment && { dataAssignment }), ...job.outer } };
+    : { ...job, islands, evaluation, outer: { ...fromData, ...job.outer } };
   if (epochs !== undefined)
     notify(
       `stop.epochs applies when a run begins; the resumed run keeps stop.steps ${before.stop.steps} from ${stored}`,

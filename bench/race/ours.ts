@@ -10,6 +10,8 @@ import type { Context, Task } from './tasks.ts';
 import { hashOfFiles, kept, type Product, WORKSPACE } from './workspace.ts';
 
 const RUN_NAME = 'race';
+/** `train` uses every core that it may run on. */
+const ONE_CORE = ['taskset', '--cpu-list', '0'];
 const RUN_FILE = `${RUN_NAME}.yaml`;
 
 /**
@@ -43,7 +45,7 @@ export function runOurs(
       for (const file of task.files) copyFileSync(file, path.join(host!.folder, path.basename(file)));
       return hasHomes
         ? serve(command, host!, others)
-        : costOf([], [await host!.run([...command, 'train', RUN_FILE, ...(isAlone ? ['--threads', '1'] : [])])]);
+        : costOf([], [await host!.run([...(isAlone ? ONE_CORE : []), ...command, 'train', RUN_FILE])]);
     });
 
     const model = path.join(folder, 'host/runs', RUN_NAME);

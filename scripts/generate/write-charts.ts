@@ -138,6 +138,17 @@ function scalingEfficiency(): string {
   );
 }
 
+function gapByTraffic(): string {
+  const bar = (cap: string): Bar => ({
+    label: `${figureOf(SCALING, 'All traffic, MB', cap)} MB${cap === 'None' ? ', without a cap' : ''}`,
+    figure: figureOf(SCALING, 'Loss gap, %', cap),
+    color: cap === 'None' ? PURPLE : GRAY,
+  });
+  return barChart("Loss above one machine's, %, by the traffic of four changing islands", [
+    ['0.003', '0.006', 'None'].map(bar),
+  ]);
+}
+
 const netSaving = (label: string): Bar => ({
   label,
   figure: statedFigure(/([\d.]+) % lower marginal emissions/),
@@ -179,6 +190,7 @@ function emissionsSaving(): string {
 export const charts = (): Record<string, string> => ({
   'docs/images/race.svg': race(),
   'docs/images/scaling-efficiency.svg': scalingEfficiency(),
+  'docs/images/gap-by-traffic.svg': gapByTraffic(),
   'docs/images/emissions-overheads.svg': emissionsOverheads(),
   'docs/images/emissions-saving.svg': emissionsSaving(),
 });

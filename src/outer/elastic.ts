@@ -4,7 +4,14 @@
  * constants are measured (docs/design/decisions.md, "Elastic merges").
  */
 import type { OuterSettings } from './settings.ts';
-import type { OuterRates } from './strategies.ts';
+
+/** Outer Nesterov learning rate η and momentum μ. */
+export interface OuterRates {
+  readonly rate: number;
+  readonly momentum: number;
+  /** If set, the output matrix and the norm weights move by this multiple of Δ instead (`plain-tensors.ts`). */
+  readonly plainRate?: number | undefined;
+}
 
 export type FineTuneOptimizer = 'muon' | 'adamw';
 

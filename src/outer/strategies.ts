@@ -1,7 +1,7 @@
 import { type CodecName, codecParts } from '../protocol/codec-names.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import type { STRATEGY_NAMES } from '../protocol/run-file/outer-names.ts';
-import { pretrainingRates } from './elastic.ts';
+import { type OuterRates, pretrainingRates } from './elastic.ts';
 import { grownSteps, type OuterSettings } from './settings.ts';
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
@@ -186,13 +186,7 @@ function otherRates(inner: RunShape['inner'], codecs: readonly CodecName[]): Out
   return inner !== 'muon' || oneBit ? { rate: 0.9, momentum: 0.3 } : undefined;
 }
 
-/** Outer Nesterov learning rate η and momentum μ. */
-export interface OuterRates {
-  readonly rate: number;
-  readonly momentum: number;
-  /** If set, the output matrix and the norm weights move by this multiple of Δ instead (`plain-tensors.ts`). */
-  readonly plainRate?: number | undefined;
-}
+export type { OuterRates };
 
 /** Minimum number of islands for each column of the table. */
 const ISLANDS = [1, 2, 3, 8, 16] as const;

@@ -38,8 +38,8 @@ const isPlainFineTune = (file: RunFile): boolean =>
   isFineTune(file) && file.dpo === undefined && !trainsWholeModules(file) && !addsNoise(file);
 
 /**
- * A base of width 64 knows little, and learns best at eight times the rate of a published one (`npm run bench gap`, with
- * Muon on adapters and AdamW on all weights). The widths in between were not measured.
+ * Briefly pretrained bases of width 64 reach their lowest loss at 8 to 16 times the usual learning rate (`npm run bench
+ * gap`, with Muon on adapters and AdamW on all weights). Widths between 64 and 512 were not measured.
  */
 const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
   width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;

@@ -19,8 +19,8 @@ import { measureRound, upperMedian } from './timing.ts';
  *
  * A longer round raises the loss, and so does overlap, but less (docs/design/decisions.md). A round is therefore just
  * long enough for overlap to hide the exchange, and never shorter than `shortestRound`, or than the traffic cap
- * allows. Its steps are divided by speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands, unless
- * the islands share its steps (`shared-steps.ts`).
+ * allows. Its steps are divided by speed. The run's step counts their mean, so a run trains `stop.steps` steps per island
+ * on any mix of islands, unless the islands share its steps (`shared-steps.ts`).
  */
 
 /** A run with less time left keeps its step-count schedule: it has little to gain, and stays reproducible. */
@@ -42,7 +42,10 @@ const MAX_SHORT_ROUND_BLOCKED_SHARE = 0.05;
 const MAX_LONE_BLOCKED_SHARE = 0.005;
 /** Rounds are lengthened to spare the host's disk while the run keeps this many: five times `MANY_ROUNDS`. */
 const MIN_DISK_BOUND_ROUNDS = 200;
-/** Steps of the slowest island. If it waits for merges, rounding them down then costs it at most a tenth of its time. */
+/**
+ * Steps of the slowest island. If it waits for merges, rounding them down then costs it at most a tenth of its time.
+ * With `outer.targetRounds`, it may overlap all of its steps, and needs fewer.
+ */
 const SLOWEST_STEPS = { waiting: 10, overlapping: 4, overlappingAll: 2 };
 /** An island that is lost takes its unmerged steps with it. Only a longer exchange or step, or `LONE_ROUNDS`, exceeds this. */
 const MAX_ROUND_MS = 20 * 60_000;

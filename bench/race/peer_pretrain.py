@@ -74,7 +74,8 @@ def own_batches() -> Iterator[torch.Tensor]:
     texts = tokenizer.encode_batch_fast([Path(file).read_text("utf-8") for file in settings["train"]])
     length, size = settings["sequenceLength"], settings["globalBatchSize"]
     windows = torch.cat([torch.tensor(text.ids) for text in texts]).unfold(0, length, length)
-    order = torch.randperm(len(windows), generator=torch.Generator().manual_seed(1))
+    random, epochs = torch.Generator().manual_seed(1), -(-STEPS * size // len(windows))
+    order = torch.cat([torch.randperm(len(windows), generator=random) for _ in range(epochs)])
     for indices in order[: STEPS * size].view(STEPS, len(ADDRESSES), -1):
         yield windows[indices[RANK]]
 

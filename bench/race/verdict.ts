@@ -20,7 +20,7 @@ export type RunsByLength = ReadonlyMap<number, readonly Run[]>;
 export const EQUAL_TOKENS = 100;
 const LENGTH_STEP = 5;
 const [MIN_LENGTH, MAX_LENGTH] = [30, 200];
-const MAX_LENGTHS = 3;
+const MAX_LENGTHS = 5;
 /** A shorter run is tried only if our loss is this much lower than the peer's. */
 const CLEAR_LEAD = 0.01;
 /** Runs further apart than this have not met the same load and temperature. */

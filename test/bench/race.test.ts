@@ -41,7 +41,7 @@ describe('a figure', () => {
 
   it('is missed at any speed if no run reaches the loss', () => {
     const result = race(TIME, [run(1_000, 4)], () => 4.001);
-    expect(result).toMatchObject({ lengths: [100, 105, 110], value: expect.closeTo(0.12), met: false });
+    expect(result).toMatchObject({ lengths: [100, 105, 110, 115, 120], value: expect.closeTo(0.13), met: false });
     expect(result.note).toMatch(/^LOSS NOT REACHED/);
   });
 
@@ -53,7 +53,7 @@ describe('a figure', () => {
 
   it('never counts a shorter run that misses the loss', () => {
     const result = race(TIME, [run(140, 4)], (length) => (length === 100 ? 3.8 : 4.01));
-    expect(result).toMatchObject({ lengths: [100, 60, 80], value: 110 / 140, met: false });
+    expect(result).toMatchObject({ lengths: [100, 60, 80, 90, 95], value: 110 / 140, met: false });
   });
 
   it('does not count a shorter run whose first repeat was lucky', () => {

@@ -1,5 +1,6 @@
 /** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
+import { classifiers } from './classifiers/index.ts';
 import { clusters } from './clusters/index.ts';
 import { standardName } from './common/aliases.ts';
 import { runWithRace } from './common/replaced.ts';
@@ -60,6 +61,7 @@ const options = { short: values.short, json: values.json, data: values.data, onl
 const { row, rule, profile } = values;
 /** A benchmark returns false, for exit status 1, only if it could not measure. It prints a missed target as such. */
 const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolean>>> = {
+  classifiers: () => classifiers({ ...options, row, set: values.set }),
   clusters,
   codecs,
   community: () => community({ ...options, seed: Number(values.seed) }),
@@ -105,16 +107,17 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a task or a half (tuning, held-out) for gap, a section for clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a task or a half (tuning, held-out) for gap, a section for classifiers, clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.
-  --row PATTERN  quality, rates: run only the rows whose name matches. race: the same for the trials of --only tuning.
+  --row PATTERN  quality, rates: run only the rows whose name matches. race, classifiers: the same for the trials of --only tuning.
   --repeats N    race: timed runs of each side (default: 3). SECTION=N sets those of one section; may be repeated.
   --seed N       community: the seed of the jobs and faults.
   --one-seed     gap, quality: run only the first seed.
   --set KEY=VALUE
                  gap: override a key of the island runs' run files; may be repeated.
+                 classifiers: with --only tuning, each is a trial, as JSON with sections of the run file.
   --baselines VERSION
                  gap: compare with the stored baselines of other sources. Each run prints its version.
   --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);

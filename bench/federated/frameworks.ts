@@ -131,7 +131,7 @@ const lastLine = (stdout: string): Trained => JSON.parse(stdout.trimEnd().split(
  * Installs a framework into its own virtual environment, which reuses our PyTorch installation.
  * @returns the Python executable, or undefined after printing why installation failed
  */
-function install(peer: keyof typeof PACKAGES): string | undefined {
+export function install(peer: keyof typeof PACKAGES): string | undefined {
   const torch = findPyTorch();
   if (torch === undefined) {
     console.error(`${peer}: skipped because PyTorch is missing. Install it: npm run pytorch`);

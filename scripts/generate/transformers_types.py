@@ -15,6 +15,7 @@ from typing import Any
 import peft
 import torch
 import transformers
+from transformers.models.auto import modeling_auto
 from heliotrope.builtin.models.attention import chunked_modules
 from heliotrope.builtin.models.replaced_layers import replace_layers
 from heliotrope.builtin.models.safe_config import causal_types, size_of
@@ -247,6 +248,8 @@ def main() -> None:
     described = {
         "version": transformers.__version__,
         "encoders": [name for name in causal_types() if exclusion(name)],
+        "textClassifiers": sorted(modeling_auto.MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING_NAMES),
+        "imageClassifiers": sorted(modeling_auto.MODEL_FOR_IMAGE_CLASSIFICATION_MAPPING_NAMES),
         "wrappers": {name: describe(name) for name in names if is_wrapper(name)},
         "types": {name: describe(name) for name in names if not is_wrapper(name)},
     }

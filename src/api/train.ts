@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { countsOf } from '../config/checks/memory-checks.ts';
+import { isClassifierRun } from '../config/classifier-job.ts';
 import { usesIslandPerDevice } from '../config/draft.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
 import { type ReadRun, readRunFile, reread, storedJobOf } from '../config/run-file.ts';
@@ -150,7 +151,11 @@ async function selectFor(
   const islands = job.islands - (options.torch ?? 0);
   if (islands < 1) return [[]];
   const threads = Math.max(1, Math.floor(availableParallelism() / job.islands));
-  const run = { job, counts: countsOf(job, folder), baseReason: baseReasonOf(job, folder) };
+  const isClassifier = job.model.config === undefined && (await isClassifierRun(job, folder));
+  const reason = isClassifier
+    ? { isClassifier, baseReason: 'the run uses a pretrained classifier' }
+    : { baseReason: baseReasonOf(job, folder) };
+  const run = { job, counts: countsOf(job, folder), ...reason };
   // If the user stops the command here, the run starts and stops at once, as after any early Ctrl-C.
   const selections = await selectEngine(options, { ...context, say: notify, threads, islands, run }).catch(
     (error: unknown) => (context.signal.aborted ? [EMBEDDED_CPU] : Promise.reject(error)),

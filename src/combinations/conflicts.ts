@@ -320,7 +320,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       REMOVE,
     ),
     refuses(
-      NEEDS_PYTORCH,
+      NEEDS_PYTORCH.filter((feature) => feature !== 'pretrained-classifier'),
       'inner.differentialPrivacy (DP-SGD) needs the embedded engine, but {setting} needs the PyTorch engine',
       'Remove one of the two. outer.differentialPrivacy, which protects whole islands, works with either engine.',
     ),

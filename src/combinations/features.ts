@@ -70,6 +70,12 @@ export const RUN_FEATURES = {
     values: 'mlp or cnn',
     valueIn: ({ model: { architecture } }) => (architecture === 'mlp' || architecture === 'cnn') && architecture,
   },
+  'pretrained-classifier': choice(
+    'pretrained classifier',
+    'model.base',
+    'with labelled data',
+    ({ model }) => model.classifier !== undefined,
+  ),
   'fine-tuning': flag('fine-tuning', 'model.base', ({ model }) => model.base !== undefined),
   transformers: choice('transformers architecture', 'model.base', 'of a transformers architecture', (job) =>
     requiredCapabilities(job).includes('transformers'),
@@ -319,4 +325,4 @@ export const NOT_SYNCHRONOUS = ['fragments', 'asynchronous', ...OVERLAPPING] as 
 export const NO_COMMON_START = [...NOT_SYNCHRONOUS, 'stale'] as const;
 
 export const NOT_THE_MEAN = ['robust-averaging', 'directional-averaging'] as const;
-export const NEEDS_PYTORCH = ['transformers', 'nf4', 'dpo'] as const;
+export const NEEDS_PYTORCH = ['transformers', 'nf4', 'dpo', 'pretrained-classifier'] as const;

@@ -62,11 +62,27 @@ const BY_KIND: Rules = [
   },
   {
     names: ['context', 'tokenizer', 'sample'],
-    when: ({ data }) => 'table' in data || 'images' in data,
+    when: ({ data }) => ('table' in data && data.text === undefined) || 'images' in data,
     why: 'on a model for tables or images',
   },
   {
-    names: ['model.config', 'model.tensors', 'model.published.format', 'model.published.bytesPerWeight'],
+    names: ['tokenizer', 'sample'],
+    when: ({ data }) => 'text' in data,
+    why: "on a text classifier, which uses its base's tokenizer and generates nothing",
+  },
+  {
+    names: ['data.columns', 'data.numericEncoding'],
+    when: ({ model }) => model.classifier !== undefined,
+    why: 'on a pretrained classifier, which reads only data.text or data.image',
+  },
+  {
+    names: [
+      'model.config',
+      'model.tensors',
+      'model.classifier',
+      'model.published.format',
+      'model.published.bytesPerWeight',
+    ],
     when: ({ model }) => model.base !== undefined,
     why: 'because the files of model.base define the model',
   },

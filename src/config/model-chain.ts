@@ -1,8 +1,10 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from '../hub/model.ts';
+import { classifierOf } from '../island/core/layout.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
+import { openClassifier } from '../ml/models/classifier-files.ts';
 import { readConfig } from '../ml/models/config-file.ts';
 import { unusableModel } from '../ml/models/config-reader.ts';
 import { type OpenedModel, openWeights } from '../ml/models/hugging-face.ts';
@@ -105,12 +107,13 @@ export function modelChain(folder: string, depth = 0): readonly string[] {
  *
  * @param folder base of a relative path
  * @param guard called with each local folder that an adapter names, before that folder is read
+ * @param mayClassify whether the run's data may have labels, so that an encoder or an image model is accepted
  * @throws HelioError HELIO-3001, HELIO-4009
  */
-export async function fetchModel(named: string, folder: string, guard?: PathGuard): Promise<void> {
+export async function fetchModel(named: string, folder: string, guard?: PathGuard, mayClassify = false): Promise<void> {
   let adapter: string | undefined;
   for (let [name, depth] = [named, 0]; ; depth++) {
-    await fetchHubModel(name).catch((error: unknown) => Promise.reject(asBaseOf(adapter, error)));
+    await fetchHubModel(name, { mayClassify }).catch((error: unknown) => Promise.reject(asBaseOf(adapter, error)));
     adapter = placeOfModel(name, folder);
     if (!isAdapterFolder(adapter)) return;
     name = baseOf(adapter, depth, guard);
@@ -166,7 +169,9 @@ export function requireSameBase({ model }: Pick<Job, 'model'>, dataFolder: strin
 /** A prepared job's base model, with the rows that the run added for new tokens. @throws as {@link requireSameBase} */
 export function openBase({ model }: Pick<Job, 'model'>, dataFolder: string): OpenedModel {
   if (model.baseSha256 !== undefined) requireSameBase({ model }, dataFolder);
-  const base = openModel(placeOfModel(model.base!, dataFolder));
+  const folder = placeOfModel(model.base!, dataFolder);
+  if (model.classifier !== undefined) return openClassifier(folder, classifierOf({ model }), 'base');
+  const base = openModel(folder);
   const size = model.config?.vocab_size;
   if (!isLanguage(base.model) || typeof size !== 'number') return base;
   return { ...base, ...withVocabulary({ model: base.model, parameters: base.parameters }, size) };

@@ -3,10 +3,12 @@
  * values of other keys, never their presence, so writing a default down changes nothing. The exception is
  * `outer.weighting`, which turns off a federation's weights by examples.
  */
+
 import { z } from 'zod';
 import { assignsWork } from '../protocol/run-file/job.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { because, type Choices, GENERAL } from './defaults/choice.ts';
+import { classifierDefaults } from './defaults/classifier-defaults.ts';
 import type { Facts } from './defaults/facts.ts';
 import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
@@ -64,6 +66,7 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   // These two convert written values as well: tokens to padded tokens, and epochs to steps.
   choose(sequenceDefaults(file, written, facts), {});
   choose(tableSizeDefaults(file, facts), written);
+  choose(classifierDefaults(file), written);
   choose(lengthDefaults(file, written, facts), {});
   choose([optimizerDefault(file, facts)]);
   const merging = mergingOf(file, facts);

@@ -7,6 +7,7 @@ import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { portablePath } from '../util/platform/files.ts';
+import { baseKindOf } from './classifier-job.ts';
 import { movePaths, moveTokenizerPaths } from './job-paths.ts';
 import { fetchModel } from './model-chain.ts';
 import { permittedFiles } from './permitted-files.ts';
@@ -111,10 +112,16 @@ export async function submittedJob(submission: Submission, roots: readonly strin
       "Remove it, and push the downloaded model yourself. Or the host's operator runs `heliotrope serve RUN.yaml`.",
     );
   const { base } = parsed.model;
-  if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false));
+  if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false), true);
   const expand = (document: unknown): unknown =>
     sharing === undefined ? document : withSharing(document as Written, sharing);
   const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place, expand });
+  if (base !== undefined && !('images' in job.data) && baseKindOf(place(base), '').input === 'images')
+    throw new HelioError(
+      'HELIO-1007',
+      'The base model reads images, and a submitted run file cannot make the host open the paths in a table.',
+      'Name a folder with one subfolder of images for each class in data.images.',
+    );
   const texts = new Set('paths' in job.data ? allNamedData(job) : []);
   if (job.rl?.heldOut !== undefined) texts.add(job.rl.heldOut);
   // A list shared by all tasks would be stored as YAML aliases, whose number is limited.

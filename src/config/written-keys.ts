@@ -11,6 +11,7 @@ import { runFileSchema } from './run-file.ts';
 const OPEN_MAPPINGS: ReadonlySet<string> = new Set([
   'model.config',
   'model.tensors',
+  'model.classifier',
   'model.published',
   'data.columns',
   'question.columns',

@@ -7,7 +7,7 @@ import type { ImageFormat } from '../data/images/image-folder.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
 import type { Split } from '../data/row-order.ts';
 import { readTableExamples } from '../data/tables/index.ts';
-import type { ColumnReading } from '../data/tables/infer-layout.ts';
+import type { ColumnReading, TableRequest } from '../data/tables/infer-layout.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import {
   type Corpus,
@@ -136,7 +136,7 @@ export async function readExamples(
   if (!('table' in data)) throw new TypeError('text cannot be read as examples');
   return readTableExamples(
     files,
-    { ...data, task: model.task, heldOut: share, split: rule },
+    { ...data, task: model.task as TableRequest['task'], heldOut: share, split: rule },
     given?.kind === 'table' ? given.layout : undefined,
   );
 }

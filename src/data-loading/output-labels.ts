@@ -6,7 +6,8 @@ import type { ExamplePreparation } from './run-data.ts';
 /** The class or regression target of each model output. `scale` is set if the preparation standardizes the targets. */
 export function outputLabelsOf(preparation: ExamplePreparation): readonly OutputLabel[] {
   if (preparation.kind === 'images') return classesOf(preparation).map((name) => ({ name }));
-  const { layout, targetScaling } = preparation;
+  const { targetScaling } = preparation;
+  const { layout } = preparation.kind === 'table' ? preparation : preparation.labels;
   const [first] = layout.targets;
   if (first?.kind === 'category') return first.values.map((name) => ({ name }));
   return layout.targets.map((column, i) => ({

@@ -9,6 +9,7 @@ import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
+import type { ClassifierPreparation } from './classifier-data.ts';
 import type { ImagePreparation } from './image-data.ts';
 
 /** A run's data preprocessing. The host decides it once, sends it to every island and saves it with the model. */
@@ -48,7 +49,8 @@ export type Preparation =
       readonly validationSha256?: string;
       readonly split?: SplitRule;
     }
-  | ImagePreparation;
+  | ImagePreparation
+  | ClassifierPreparation;
 
 /** The size of the training text: in tokens if it is packed, and otherwise in records or pairs. */
 export interface EpochSize {

@@ -2,7 +2,14 @@ import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import type { BatchSource } from '../data/batches.ts';
-import { applyScaling, applyTargetScaling, checkExamples, type ExampleSet, shardOfRows } from '../data/examples.ts';
+import {
+  applyScaling,
+  applyTargetScaling,
+  checkExamples,
+  type ExampleSet,
+  type Scaling,
+  shardOfRows,
+} from '../data/examples.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
 import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
@@ -11,6 +18,7 @@ import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-tex
 import type { Tokenizer } from '../data/tokenizer.ts';
 import { hasValidationData, heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { readClassifierExamples } from './classifier-data.ts';
 import {
   checkText,
   isPacked,
@@ -31,7 +39,11 @@ export interface Shard {
   readonly count: number;
 }
 
-export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' };
+export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' | 'classifier' };
+
+/** How a regression's targets are standardized in training. */
+export const targetScalingIn = (preparation: Preparation | { readonly kind: 'external' }): Scaling | undefined =>
+  'targetScaling' in preparation ? preparation.targetScaling : undefined;
 
 /** Increment when the same text and tokenizer would produce different tokens. */
 const TOKENS_VERSION = 2;
@@ -151,12 +163,7 @@ export async function openRunExamples(
   scaled = true,
   validationFiles: readonly string[] = [],
 ): Promise<RunExamples> {
-  const {
-    set,
-    training,
-    validation,
-    notices = [],
-  } = await (scaled ? scaledExamples(job, preparation, files) : readExamples(job, files, preparation));
+  const { set, training, validation, notices } = await examplesOf(job, preparation, files, scaled);
   checkExamples(training, 'The training part of the data');
   const named =
     validationFiles.length > 0 ? await openValidationExamples(job, preparation, validationFiles, scaled) : undefined;
@@ -177,7 +184,7 @@ export async function openOwnExamples(
   preparation: ExamplePreparation,
   files: readonly string[],
 ): Promise<ExampleSubset> {
-  const { set, training, notices } = await scaledExamples(job, forOtherFiles(preparation), files, 0);
+  const { set, training, notices } = await examplesOf(job, forOtherFiles(preparation), files, true, 0);
   checkExamples(training, 'The training part of the data');
   return { set, rows: training, notices };
 }
@@ -190,20 +197,36 @@ export async function openValidationExamples(
   scaled: boolean,
 ): Promise<ExampleSubset & { readonly imageFiles?: readonly string[] | undefined }> {
   const own = forOtherFiles(preparation);
-  const read = await (scaled ? scaledExamples(job, own, files, 0) : readExamples(job, files, own, 0));
+  const read = await examplesOf(job, own, files, scaled, 0);
   checkExamples(read.training, 'data.validation');
-  return { ...read, rows: read.training, notices: read.notices ?? [] };
+  return { ...read, rows: read.training, notices: read.notices };
 }
 
 /** The listing of an image folder describes only the run's training files. */
 const forOtherFiles = (preparation: ExamplePreparation): ExamplePreparation =>
-  preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
+  preparation.kind === 'table' ? preparation : { ...preparation, listing: undefined };
 
-async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[], share?: number) {
-  const { set, training, validation, notices = [] } = await readExamples(job, files, preparation, share);
-  applyScaling(set, preparation.scaling);
-  if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
-    applyTargetScaling(set, preparation.targetScaling);
-  const piecewise = preparation.kind === 'table' ? preparation.piecewise : undefined;
-  return { set: encodePiecewise(set, piecewise), training, validation, notices };
+async function examplesOf(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+  scaled: boolean,
+  share = heldOutShare(job),
+) {
+  const isClassifier = preparation.kind === 'classifier';
+  const {
+    set,
+    training,
+    validation,
+    imageFiles,
+    notices = [],
+  } = await (isClassifier
+    ? readClassifierExamples(preparation, files, share, scaled)
+    : readExamples(job, files, preparation, share));
+  const read = { set, training, validation, imageFiles, notices };
+  if (!scaled) return read;
+  if (!isClassifier) applyScaling(set, preparation.scaling);
+  const targetScaling = targetScalingIn(preparation);
+  if (targetScaling !== undefined) applyTargetScaling(set, targetScaling);
+  return { ...read, set: encodePiecewise(set, preparation.kind === 'table' ? preparation.piecewise : undefined) };
 }

@@ -8,7 +8,9 @@ export interface ExampleSet {
   readonly shape: readonly number[];
   /** Row-major. Tables use float64, so that large values such as timestamps stay precise until they are scaled. */
   readonly features: Float32Array | Float64Array;
-  /** One class, or `outputs` regression targets, per example. */
+  /** Set if each example is encoded when it is read. `features` is then empty. */
+  readonly featuresOf?: (row: number) => Float32Array;
+  /** One class, or `outputs` numbers, per example. */
   readonly targets: BigInt64Array | Float64Array;
   /** The number of classes or regression targets. */
   readonly outputs: number;
@@ -25,9 +27,13 @@ export interface ExampleRows {
   targets(row: number): ArrayLike<number>;
 }
 
-export function rowsOfSet({ features, targets, shape, outputs }: ExampleSet): ExampleRows {
+export function rowsOfSet({ features, featuresOf, targets, shape, outputs }: ExampleSet): ExampleRows {
   const size = sizeOf({ shape });
-  const common = { shape, outputs, features: (row: number) => features.subarray(row * size, (row + 1) * size) };
+  const common = {
+    shape,
+    outputs,
+    features: featuresOf ?? ((row: number) => features.subarray(row * size, (row + 1) * size)),
+  };
   return targets instanceof Float64Array
     ? { ...common, numeric: true, targets: (row) => targets.subarray(row * outputs, (row + 1) * outputs) }
     : { ...common, numeric: false, targets: (row) => [Number(targets[row])] };
@@ -127,8 +133,10 @@ export const measureScaling = (set: ExampleSet, rows: Uint32Array, groups: numbe
   measure(set.features, sizeOf(set), rows, groups);
 
 /** Mean and standard deviation of each regression target. */
-export const measureTargets = ({ targets, outputs }: ExampleSet, rows: Uint32Array): Scaling =>
-  measure(numbersOf(targets), outputs, rows, outputs);
+export const measureTargets = (
+  { targets, outputs }: Pick<ExampleSet, 'targets' | 'outputs'>,
+  rows: Uint32Array,
+): Scaling => measure(numbersOf(targets), outputs, rows, outputs);
 
 /** Uses two passes to avoid catastrophic cancellation in the variance. */
 function measure(values: Float32Array | Float64Array, size: number, rows: Uint32Array, groups: number): Scaling {
@@ -182,3 +190,6 @@ export function checkExamples(rows: Uint32Array, what: string): void {
     'Add data, use fewer islands, or change data.validationFraction.',
   );
 }
+
+/** What a model predicts for an example: one class, numbers, or any number of labels. */
+export type PredictionTask = 'classification' | 'regression' | 'multi-label';

@@ -9,6 +9,7 @@ import { isEmbeddedCpu, type Selection } from './selection.ts';
 /** The Python packages that a capability needs besides torch. */
 const PACKAGES: Partial<Record<Capability, readonly string[]>> = {
   transformers: ['transformers', 'peft'],
+  classifiers: ['transformers', 'accelerate'],
   nf4: ['bitsandbytes'],
   'any-model-type': ['transformers', 'peft'],
   'router-loss': ['transformers', 'peft'],

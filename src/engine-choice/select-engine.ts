@@ -28,6 +28,8 @@ export interface KnownRun {
   readonly counts: ParameterCounts | undefined;
   /** Why the base model needs PyTorch, for a job that does not list its tensors yet. */
   readonly baseReason?: string | undefined;
+  /** Set if such a job will train a pretrained classifier. */
+  readonly isClassifier?: true;
 }
 
 export interface SelectionContext extends SelfTestContext {
@@ -305,7 +307,7 @@ class Selector {
     if (!isInstalled && confirm !== undefined && this.#isAutomatic) this.#run ??= await fetchRun?.();
     signal?.throwIfAborted();
     if (this.#isSmall) return undefined;
-    const reason = this.#run && embeddedEngineReason(this.#run.job);
+    const reason = this.#run && embeddedEngineReason(this.#run.job, this.#run.isClassifier);
     if (!isInstalled && confirm !== undefined && this.#pyTorchReason !== undefined)
       say(`PyTorch is needed, because ${this.#pyTorchReason}.`);
     try {

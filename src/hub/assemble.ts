@@ -3,6 +3,7 @@ import { constants, createReadStream, existsSync, linkSync, readFileSync, rmSync
 import { copyFile } from 'node:fs/promises';
 import path from 'node:path';
 import { ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
+import { classifierInputOf } from '../ml/models/classifier-files.ts';
 import { configReader } from '../ml/models/config-reader.ts';
 import { readModelConfig } from '../ml/models/model.ts';
 import { weightFiles } from '../ml/models/shards.ts';
@@ -34,10 +35,16 @@ export interface ModelSource {
  * Keeps files that are already in the folder and match their hash.
  *
  * @param isExternal accept any PyTorch model, not only those that the built-in engine can train
+ * @param mayClassify also accept the base of a classifier
  * @returns how many files were taken from local copies
  * @throws HelioError HELIO-3001 when the model cannot be used
  */
-export async function assemble(source: ModelSource, folder: string, isExternal: boolean): Promise<number> {
+export async function assemble(
+  source: ModelSource,
+  folder: string,
+  isExternal: boolean,
+  mayClassify = false,
+): Promise<number> {
   const { name, files } = source;
   const hasWeights = files.some((file) => file.path === SINGLE || file.path === INDEX);
   const adapter = hasWeights || isExternal ? undefined : files.find((file) => file.path === ADAPTER_WEIGHTS);
@@ -55,7 +62,8 @@ export async function assemble(source: ModelSource, folder: string, isExternal: 
   else if (!isExternal) {
     const config = path.join(folder, 'config.json');
     if (!existsSync(config)) throw unusableModel(name, 'has no config.json', 'Name a language model.');
-    readModelConfig(configReader(readFileSync(config, 'utf8'), `${name}/config.json`));
+    const reader = configReader(readFileSync(config, 'utf8'), `${name}/config.json`);
+    if (!(mayClassify && classifierInputOf(reader.json) !== undefined)) readModelConfig(reader);
   }
   return reused + (await gather(source, adapter === undefined ? weightsOf(source, folder) : [adapter], folder));
 }

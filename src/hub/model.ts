@@ -59,6 +59,8 @@ export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>>
   readonly environment?: NodeJS.ProcessEnv;
   /** Accept any PyTorch model, not only those that the built-in engine can train. */
   readonly isExternal?: boolean;
+  /** Also accept an encoder or an image model, as the base of a classifier. */
+  readonly mayClassify?: boolean;
 }
 
 /**
@@ -70,7 +72,9 @@ export async function fetchHubModel(model: string, options: HubOptions = {}): Pr
   const named = hubNameOf(model);
   if (named === undefined) return;
   const { isExternal = false } = options;
-  await fetchOnce(named, placeOfModel(model, ''), options, (source, folder) => assemble(source, folder, isExternal));
+  await fetchOnce(named, placeOfModel(model, ''), options, (source, folder) =>
+    assemble(source, folder, isExternal, options.mayClassify),
+  );
 }
 
 /**
@@ -154,7 +158,7 @@ async function copyFromCache(place: string, model: HubModel, cache: HubCache, op
   const files = cache.snapshot();
   // `AutoModel` downloads no tokenizer, and an incomplete copy in our cache would never be completed.
   // An adapter can use the tokenizer of its base.
-  const isUsable = files.some((file) => file.path === 'tokenizer.json' || file.path === 'adapter_config.json');
+  const isUsable = files.some((file) => /^(tokenizer|adapter_config|preprocessor_config)\.json$/.test(file.path));
   if (files.length === 0 || !(isExternal || isUsable)) return false;
   const source: ModelSource = {
     name: model.name,

@@ -63,6 +63,7 @@ function cellsOf({ metrics, squaredError }: ScoredModel): readonly (readonly [na
       [`MAE of ${shortName(name)}`, errorText(mae, unit && shortName(unit))],
       [`R² of ${shortName(name)}`, scoreText(r2)],
     ]);
+  if (metrics.task === 'multi-label') return [['micro F1', scoreText(metrics.microF1)]];
   const listed = metrics.classes.length > MAX_LISTED ? [] : metrics.classes;
   return [
     ['AUC', scoreText(metrics.auc)],

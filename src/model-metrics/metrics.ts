@@ -11,6 +11,8 @@ const common = {
   sites: z.object({ reported: count, validated: count }).optional(),
 };
 
+const classFields = { name: z.string(), examples: count, precision: known, recall: known, auc: known };
+
 const classificationSchema = z.object({
   task: z.literal('classification'),
   ...common,
@@ -23,11 +25,7 @@ const classificationSchema = z.object({
   baseline: z.object({ class: z.string(), accuracy: z.number() }),
   classes: z.array(
     z.object({
-      name: z.string(),
-      examples: count,
-      precision: known,
-      recall: known,
-      auc: known,
+      ...classFields,
       /** The mean probability that the model gives this class. Sites do not report it. */
       meanProbability: z.number().optional(),
     }),
@@ -53,7 +51,24 @@ const regressionSchema = z.object({
   ),
 });
 
-export const modelMetricsSchema = z.discriminatedUnion('task', [classificationSchema, regressionSchema]);
+/** A label is predicted above a probability of one half. */
+const multiLabelSchema = z.object({
+  task: z.literal('multi-label'),
+  ...common,
+  /** Over all pairs of an example and a label. */
+  microF1: known,
+  /** Means over the labels for which they are defined. */
+  macroF1: known,
+  auc: known,
+  classes: z.array(z.object(classFields)),
+});
+
+export const modelMetricsSchema = z.discriminatedUnion('task', [
+  classificationSchema,
+  regressionSchema,
+  multiLabelSchema,
+]);
+export type MultiLabelMetrics = z.output<typeof multiLabelSchema>;
 export type ModelMetrics = z.output<typeof modelMetricsSchema>;
 export type ClassificationMetrics = z.output<typeof classificationSchema>;
 export type RegressionMetrics = z.output<typeof regressionSchema>;
@@ -88,6 +103,7 @@ export function metricsOfTotals(totals: Totals, examples: number, labels: readon
     });
     return { task: 'regression', examples, targets };
   }
+  if (totals.task === 'multi-label') return multiLabelMetrics(totals, examples, labels);
   const { confusion, auc } = totals;
   const [actual, predicted] = [classCounts(confusion, labels.length, 0), classCounts(confusion, labels.length, 1)];
   const diagonal = confusion.filter((cell) => cell[0] === cell[1]);
@@ -112,11 +128,34 @@ export function metricsOfTotals(totals: Totals, examples: number, labels: readon
   };
 }
 
+function multiLabelMetrics(
+  totals: Totals & { readonly task: 'multi-label' },
+  examples: number,
+  labels: readonly OutputLabel[],
+): MultiLabelMetrics {
+  const counts = totals.labels.map(({ confusion }) => ({
+    found: sum(confusion.map(([actual, predicted, n]) => actual * predicted * n)),
+    actual: classCounts(confusion, 2, 0)[1]!,
+    predicted: classCounts(confusion, 2, 1)[1]!,
+  }));
+  const f1Of = (some: typeof counts): number | null =>
+    ratio(2 * sum(some.map(({ found }) => found)), sum(some.map(({ actual, predicted }) => actual + predicted)));
+  const classes = counts.map(({ found, actual, predicted }, i) => ({
+    ...{ name: labels[i]!.name, examples: actual, auc: totals.labels[i]!.auc[1]! },
+    ...{ precision: ratio(found, predicted), recall: ratio(found, actual) },
+  }));
+  const [macroF1, auc] = [
+    meanOfKnown(counts.map((each) => f1Of([each]))),
+    meanOfKnown(classes.map((each) => each.auc)),
+  ];
+  return { task: 'multi-label', examples, microF1: f1Of(counts), macroF1, auc, classes };
+}
+
 /** @param outputs must be measurable (`isMeasurable`) */
 export function metricsOf(outputs: Outputs, labels: readonly OutputLabel[]): ModelMetrics {
   const examples = examplesIn(outputs);
   const metrics = metricsOfTotals(totalsOf(outputs), examples, labels);
-  if (metrics.task === 'regression') return metrics;
+  if (metrics.task !== 'classification') return metrics;
   const classes = metrics.classes.map((each, i) => ({
     ...each,
     meanProbability: columnOf(outputs.predicted, outputs.width, i).reduce((a, b) => a + b) / examples,

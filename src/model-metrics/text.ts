@@ -2,7 +2,7 @@
 import { count, integer } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { errorText, scoreText, shareText } from './format.ts';
-import type { ClassificationMetrics, ModelMetrics, RegressionMetrics } from './metrics.ts';
+import type { ClassificationMetrics, ModelMetrics, MultiLabelMetrics, RegressionMetrics } from './metrics.ts';
 import { metricWarnings } from './warnings.ts';
 
 /** A line and its label. An empty label continues the one above. */
@@ -25,7 +25,11 @@ const labeled = (label: string, lines: readonly string[]): readonly Fact[] =>
   lines.map((line, i) => [i === 0 ? label : '', line]);
 
 const figuresAndWarnings = (metrics: ModelMetrics): readonly Fact[] => [
-  ...(metrics.task === 'regression' ? regressionFacts(metrics) : classificationFacts(metrics)),
+  ...(metrics.task === 'regression'
+    ? regressionFacts(metrics)
+    : metrics.task === 'multi-label'
+      ? multiLabelFacts(metrics)
+      : classificationFacts(metrics)),
   ...metricWarnings(metrics).map((warning): Fact => ['warning', sanitized(warning, MAX_WARNING_CHARS)]),
 ];
 
@@ -51,8 +55,7 @@ export function scopeText({ task, examples, sites }: ModelMetrics): string {
   return `${heldOut} at ${where}; ${task === 'regression' ? "R² is against each site's own mean" : 'AUC ranks examples within each site'}`;
 }
 
-function classificationFacts(metrics: ClassificationMetrics): readonly Fact[] {
-  const { accuracy, balancedAccuracy, auc, baseline, classes } = metrics;
+function classLines({ classes }: ClassificationMetrics | MultiLabelMetrics): readonly string[] {
   const isShort = classes.length <= MAX_LISTED;
   const listed = isShort ? classes : classes.toSorted((a, b) => (a.recall ?? 2) - (b.recall ?? 2)).slice(0, MAX_LISTED);
   const table = aligned([
@@ -66,13 +69,27 @@ function classificationFacts(metrics: ClassificationMetrics): readonly Fact[] {
     ]),
   ]);
   const others = isShort ? [] : [`and ${integer(classes.length - MAX_LISTED)} more, with a higher or unknown recall`];
+  return [...table, ...others];
+}
+
+export const multiLabelText = ({ microF1, macroF1, auc }: MultiLabelMetrics): string =>
+  `${scoreText(microF1)} micro, ${scoreText(macroF1)} macro; mean AUC ${scoreText(auc)}`;
+
+const multiLabelFacts = (metrics: MultiLabelMetrics): readonly Fact[] => [
+  ['F1', multiLabelText(metrics)],
+  ...labeled('by label', classLines(metrics)),
+];
+
+function classificationFacts(metrics: ClassificationMetrics): readonly Fact[] {
+  const { accuracy, balancedAccuracy, auc, baseline, classes } = metrics;
+  const isShort = classes.length <= MAX_LISTED;
   return [
     [
       'majority baseline',
       `${shareText(baseline.accuracy)} accuracy by always predicting “${shortName(baseline.class)}”; the model has ${shareText(accuracy)} (balanced: ${shareText(balancedAccuracy)})`,
     ],
     ['AUC', `${scoreText(auc)}${classes.length > 2 ? ', the mean of each class against the rest' : ''}`],
-    ...labeled('by class', [...table, ...others]),
+    ...labeled('by class', classLines(metrics)),
     ...(isShort ? labeled('confusion matrix', matrixLines(metrics)) : labeled('most confused', errorLines(metrics))),
   ];
 }

@@ -2,6 +2,7 @@
 import { MIN_REPORTED_EXAMPLES, type SiteMetrics, siteMetricsSchema } from '../protocol/site-metrics.ts';
 
 export type Totals = SiteMetrics;
+type ClassTotals = Totals & { readonly task: 'classification' };
 export type Cell = [actual: number, predicted: number, examples: number];
 
 /** A model's outputs for a set of examples, with their targets. */
@@ -9,9 +10,9 @@ export interface Outputs {
   readonly task: Totals['task'];
   /** The number of classes or regression targets. */
   readonly width: number;
-  /** [examples, width]: class probabilities, or predicted numbers. */
+  /** [examples, width]: probabilities of classes or labels, or predicted numbers. */
   readonly predicted: Float64Array;
-  /** [examples] classes, or [examples, width] numbers. */
+  /** [examples] classes, or [examples, width] numbers, which are 0 or 1 for labels. */
   readonly actual: Float64Array;
 }
 
@@ -34,12 +35,21 @@ export function totalsOf({ task, width, predicted, actual }: Outputs): Totals {
         errorSums(columnOf(predicted, width, i), columnOf(actual, width, i)),
       ),
     };
+  if (task === 'classification') return classTotals(width, predicted, actual);
+  const labels = Array.from({ length: width }, (_, i) => {
+    const both = [...columnOf(predicted, width, i)].flatMap((probability) => [1 - probability, probability]);
+    return classTotals(2, Float64Array.from(both), columnOf(actual, width, i));
+  });
+  return { task, labels };
+}
+
+function classTotals(width: number, predicted: Float64Array, actual: Float64Array): ClassTotals {
   const cells = Array.from(actual, (label, row): Cell => {
     const scores = predicted.subarray(row * width, (row + 1) * width);
     return [label, scores.reduce((top, score, i) => (score > scores[top]! ? i : top), 0), 1];
   });
   const auc = Array.from({ length: width }, (_, i) => aucOf(columnOf(predicted, width, i), actual, i));
-  return { task, confusion: mergedCells(cells), auc };
+  return { task: 'classification', confusion: mergedCells(cells), auc };
 }
 
 /** The totals that a site sends. Null if they would describe single examples, or exceed the protocol's limits. */
@@ -97,10 +107,14 @@ export interface TotalsShape {
   readonly width: number;
 }
 
+const BINARY: TotalsShape = { task: 'classification', width: 2 };
+
 /** Whether a site's totals fit the model, and the number of examples that the site evaluated. */
 export function isConsistent(totals: Totals, { task, width }: TotalsShape, examples: number): boolean {
   if (totals.task !== task || examples === 0) return false;
   if (totals.task === 'regression') return totals.targets.length === width;
+  if (totals.task === 'multi-label')
+    return totals.labels.length === width && totals.labels.every((each) => isConsistent(each, BINARY, examples));
   return (
     totals.auc.length === width &&
     totals.confusion.every(([actual, predicted]) => actual < width && predicted < width) &&
@@ -119,7 +133,24 @@ export function addTotals(sites: readonly Totals[], { task, width }: TotalsShape
     }));
     return { task, targets };
   }
-  const all = sites.flatMap((site) => (site.task === task ? [site] : []));
+  if (task === 'classification')
+    return addClassTotals(
+      sites.filter((site) => site.task === task),
+      width,
+    );
+  const all = sites.filter((site) => site.task === task);
+  return {
+    task,
+    labels: Array.from({ length: width }, (_, i) =>
+      addClassTotals(
+        all.map(({ labels }) => labels[i]!),
+        2,
+      ),
+    ),
+  };
+}
+
+function addClassTotals(all: readonly ClassTotals[], width: number): ClassTotals {
   const pairs = all.map(({ confusion, auc }) => {
     const counts = classCounts(confusion, width, 0);
     const examples = sum(counts);
@@ -129,5 +160,5 @@ export function addTotals(sites: readonly Totals[], { task, width }: TotalsShape
     const total = sum(pairs.map((site) => site[i]!));
     return total === 0 ? null : sum(all.map((site, s) => (site.auc[i] ?? 0) * pairs[s]![i]!)) / total;
   });
-  return { task, confusion: mergedCells(all.flatMap(({ confusion }) => confusion)), auc };
+  return { task: 'classification', confusion: mergedCells(all.flatMap(({ confusion }) => confusion)), auc };
 }

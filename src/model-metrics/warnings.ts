@@ -1,7 +1,7 @@
 /** Says what a good-looking accuracy or loss can hide. */
 import { abbreviatedList, count, integer } from '../util/format.ts';
 import { errorText, scoreText, shareText } from './format.ts';
-import type { ClassificationMetrics, ModelMetrics, RegressionMetrics } from './metrics.ts';
+import type { ClassificationMetrics, ModelMetrics, MultiLabelMetrics, RegressionMetrics } from './metrics.ts';
 import { sum } from './totals.ts';
 
 /** The one-sided 5 % point of the normal distribution. */
@@ -15,12 +15,14 @@ const MIN_R2 = 0.02;
 export const metricWarnings = (metrics: ModelMetrics): readonly string[] =>
   metrics.task === 'regression'
     ? metrics.targets.flatMap((target) => regressionWarnings(target, metrics.sites !== undefined))
-    : [
-        ...baselineWarnings(metrics),
-        ...missedClassWarnings(metrics),
-        ...calibrationWarnings(metrics),
-        ...absentClassWarnings(metrics),
-      ];
+    : metrics.task === 'multi-label'
+      ? [...missedClassWarnings(metrics), ...absentClassWarnings(metrics)]
+      : [
+          ...baselineWarnings(metrics),
+          ...missedClassWarnings(metrics),
+          ...calibrationWarnings(metrics),
+          ...absentClassWarnings(metrics),
+        ];
 
 const quoted = (name: string): string => `“${name}”`;
 
@@ -46,7 +48,7 @@ function baselineWarnings(metrics: ClassificationMetrics): readonly string[] {
   ];
 }
 
-function missedClassWarnings({ classes }: ClassificationMetrics): readonly string[] {
+function missedClassWarnings({ classes }: ClassificationMetrics | MultiLabelMetrics): readonly string[] {
   const missed = classes
     .flatMap(({ name, examples, recall }) =>
       recall !== null && recall < MIN_RECALL ? [{ name, examples, recall }] : [],
@@ -77,7 +79,7 @@ function calibrationWarnings({ classes, examples: all }: ClassificationMetrics):
   ];
 }
 
-function absentClassWarnings({ classes, examples }: ClassificationMetrics): readonly string[] {
+function absentClassWarnings({ classes, examples }: ClassificationMetrics | MultiLabelMetrics): readonly string[] {
   const absent = classes.filter((each) => each.examples === 0).map(({ name }) => quoted(name));
   if (absent.length === 0) return [];
   return [`Recall and AUC are unknown for ${abbreviatedList(absent)}: not among the ${count(examples, 'example')}.`];

@@ -6,11 +6,11 @@ import { isFolder, isImageFile, listImages } from '../data/images/listing.ts';
 import { loadImage, SKIPPED, writePixels } from '../data/images/load.ts';
 import { Tally } from '../data/images/tally.ts';
 import { checkIdxShape, classesOf, type ImagePreparation, imageFormatOf } from '../data-loading/image-data.ts';
-import type { Predictor } from '../ml/inference/predictor.ts';
+import type { ExamplePredictor } from '../ml/inference/predictor.ts';
 import { HelioError } from '../util/errors.ts';
 import type { PredictedRow, Predictions } from './predictions.ts';
 
-const IDX_FILE = /(?:[.-]idx\d?|ubyte|\.gz)$/i;
+export const IDX_FILE = /(?:[.-]idx\d?|ubyte|\.gz)$/i;
 
 /** The named files, and the images at any depth in the named folders. */
 export function imageFiles(named: readonly string[]): { files: readonly string[]; notices: readonly string[] } {
@@ -23,7 +23,7 @@ export function imageFiles(named: readonly string[]): { files: readonly string[]
 export async function predictImages(
   files: readonly string[],
   preparation: ImagePreparation,
-  predictor: Predictor,
+  predictor: ExamplePredictor,
 ): Promise<Predictions> {
   const { batch, inputSize } = predictor;
   const run = (features: Float32Array): Promise<Float32Array[]> => {

@@ -4,17 +4,17 @@ import path from 'node:path';
 import { storedJobOf } from '../config/run-file.ts';
 import { namedData } from '../data-loading/data-access.ts';
 import type { ExamplePreparation } from '../data-loading/run-data.ts';
-import { nodeRuntime } from '../ml/engine/node-runtime.ts';
-import { Predictor } from '../ml/inference/predictor.ts';
-import { openWeights } from '../ml/models/hugging-face.ts';
+import { openPredictor } from '../engine-choice/open-predictor.ts';
+import type { ExamplePredictor } from '../ml/inference/predictor.ts';
 import { isLanguage } from '../ml/models/model.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
-import { requireRunnableModel } from '../run/checkpoints/trained-model.ts';
+import { openTrainedModel, requireRunnableModel } from '../run/checkpoints/trained-model.ts';
 import { modelWarnings } from '../run-folder/model-checks.ts';
 import { readPreparationFile } from '../run-folder/preparation-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
+import { predictWithClassifier, readsTables } from './classifier-rows.ts';
 import { imageFiles, predictImages } from './image-rows.ts';
 import type { Predictions } from './predictions.ts';
 import { predictRows, tableFiles } from './table-rows.ts';
@@ -31,18 +31,22 @@ export async function predictFiles(
   threads = availableParallelism(),
 ): Promise<Predictions> {
   const job = existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined;
-  const predictor = await openPredictor(folder, job, threads);
+  const predictor = await predictorOf(folder, job, threads);
   try {
     const preparation = readPreparation(folder);
     const missing = data.find((place) => !existsSync(place));
     if (missing !== undefined) throw new HelioError('HELIO-1003', `${missing} does not exist.`, 'Check --data.');
     const { files, notices } =
-      preparation.kind === 'table' ? { files: tableFiles(data), notices: [] } : imageFiles(data);
+      preparation.kind === 'table' || (preparation.kind === 'classifier' && readsTables(preparation, data))
+        ? { files: tableFiles(data), notices: [] }
+        : imageFiles(data);
     const trainedOn = job === undefined ? [] : namedData(job).map((file) => path.resolve(folder, file));
     if (out !== undefined) checkOut(out, folder, [...files, ...trainedOn]);
     const predictions = await (preparation.kind === 'table'
       ? predictRows(files, preparation, predictor)
-      : predictImages(files, preparation, predictor));
+      : preparation.kind === 'classifier'
+        ? predictWithClassifier(files, preparation, predictor)
+        : predictImages(files, preparation, predictor));
     const warnings = await modelWarnings(folder);
     return withoutOverflows({ ...predictions, notices: [...warnings, ...notices, ...predictions.notices] });
   } finally {
@@ -50,17 +54,17 @@ export async function predictFiles(
   }
 }
 
-async function openPredictor(folder: string, job: Job | undefined, threads: number): Promise<Predictor> {
+async function predictorOf(folder: string, job: Job | undefined, threads: number): Promise<ExamplePredictor> {
   const name = path.basename(folder);
   if (job !== undefined && runKindOf(job).name === 'analytics')
     throw new HelioError('HELIO-1006', `${name} is a federated query, and has no model.`, 'Name a training run.');
   requireRunnableModel(folder);
-  const { model, parameters, close } = openWeights(folder);
+  const { model, parameters, close } = openTrainedModel(folder);
   try {
-    if (!isLanguage(model)) return await Predictor.create(model, parameters, nodeRuntime(), threads);
+    if (!isLanguage(model)) return await openPredictor(model, parameters, threads);
     throw new HelioError(
       'HELIO-1006',
-      `${name} is a language model, and predict works with models of tables and images.`,
+      `${name} is a language model, and predict works with classifiers and models of tables.`,
       'To generate text: `heliotrope sample RUN --prompt TEXT`.',
     );
   } finally {

@@ -1,5 +1,5 @@
 /** A model's predictions for new rows or images, and their two output formats. */
-import { softmax } from '../ml/inference/predictor.ts';
+import { sigmoid, softmax } from '../ml/inference/predictor.ts';
 
 export type InputCell = string | number | boolean | null;
 
@@ -13,6 +13,7 @@ export interface PredictedRow {
 
 export type Task =
   | { readonly kind: 'classification'; readonly target: string; readonly classes: readonly string[] }
+  | { readonly kind: 'multi-label'; readonly classes: readonly string[] }
   | { readonly kind: 'regression'; readonly targets: readonly { readonly name: string; readonly isDate: boolean }[] };
 
 export interface Predictions {
@@ -32,12 +33,22 @@ const inOwnUnits = (value: number, isDate: boolean): number | string | null =>
   isDate ? (new Date(Math.round(value * 1_440) * (MS_PER_DAY / 1_440)).toJSON() as string | null) : rounded(value);
 
 export const predictedNames = (task: Task): readonly string[] =>
-  task.kind === 'classification' ? [task.target] : task.targets.map(({ name }) => name);
+  task.kind === 'classification'
+    ? [task.target]
+    : task.kind === 'multi-label'
+      ? ['labels']
+      : task.targets.map(({ name }) => name);
+
+/** The labels with a probability above one half. */
+const labelsIn = (classes: readonly string[], logits: Float32Array): string[] =>
+  classes.filter((_, i) => logits[i]! > 0);
 
 /** A value for each target, and a probability for each class. */
 export function interpret(task: Task, outputs: Float32Array) {
   if (task.kind === 'regression')
     return { values: task.targets.map(({ isDate }, i) => inOwnUnits(outputs[i]!, isDate)), probabilities: [] };
+  if (task.kind === 'multi-label')
+    return { values: [labelsIn(task.classes, outputs).join('; ')], probabilities: sigmoid(outputs).map(rounded) };
   const best = outputs.reduce((top, logit, i) => (logit > outputs[top]! ? i : top), 0);
   return { values: [task.classes[best]!], probabilities: softmax(outputs).map(rounded) };
 }
@@ -55,7 +66,7 @@ export function* tableRows({ task, columns, rows }: Predictions): Generator<read
   const hasWarnings = rows.some(({ warning }) => warning !== undefined);
   const added = [
     ...predictedNames(task).map((name) => `predicted_${name}`),
-    ...(task.kind === 'classification' ? task.classes.map((name) => `probability_${name}`) : []),
+    ...('classes' in task ? task.classes.map((name) => `probability_${name}`) : []),
   ];
   const taken = new Set(columns);
   yield [...columns, ...[...added, ...(hasWarnings ? ['warning'] : [])].map((name) => distinctName(name, taken))];
@@ -86,14 +97,21 @@ export function csvCell(cell: InputCell): string {
 const zip = <T>(names: readonly string[], values: readonly T[]): Record<string, T> =>
   Object.fromEntries(names.map((name, i) => [name, values[i]!]));
 
-/** One object for each row. `prediction` is an object by target where a regression has several. */
+/** One object for each row. `prediction` is an object by target where a regression has several, and a list for labels. */
 export function* jsonRows({ task, columns, rows }: Predictions): Generator<object> {
   const names = predictedNames(task);
   for (const { input, outputs, warning } of rows) {
     const result = outputs === undefined ? undefined : interpret(task, outputs);
     yield {
       input: zip(columns, input),
-      prediction: result === undefined ? null : names.length === 1 ? result.values[0] : zip(names, result.values),
+      prediction:
+        result === undefined
+          ? null
+          : task.kind === 'multi-label'
+            ? labelsIn(task.classes, outputs!)
+            : names.length === 1
+              ? result.values[0]
+              : zip(names, result.values),
       ...(task.kind === 'regression'
         ? {}
         : { probabilities: result === undefined ? null : zip(task.classes, result.probabilities) }),
@@ -106,7 +124,7 @@ export function* jsonRows({ task, columns, rows }: Predictions): Generator<objec
 export const jsonSummary = ({ task, rows, notices }: Predictions): object => ({
   task: task.kind,
   targets: predictedNames(task),
-  ...(task.kind === 'classification' ? { classes: task.classes } : {}),
+  ...('classes' in task ? { classes: task.classes } : {}),
   count: rows.length,
   notices,
 });

@@ -8,11 +8,11 @@ import { labelText, MISSING, UNKNOWN } from '../data/tables/labels.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import { readNumberColumn } from '../data/tables/number-column.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
-import { listed } from '../data/tables/table-parts.ts';
+import { listed, type TablePart } from '../data/tables/table-parts.ts';
 import type { Preparation } from '../data-loading/preparation.ts';
 import { columnFinder } from '../formats/cells.ts';
 import { counted, quoted } from '../formats/problems.ts';
-import type { Predictor } from '../ml/inference/predictor.ts';
+import type { ExamplePredictor } from '../ml/inference/predictor.ts';
 import { HelioError } from '../util/errors.ts';
 import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
 
@@ -37,12 +37,25 @@ export function tableFiles(named: readonly string[]): readonly string[] {
 export async function predictRows(
   files: readonly string[],
   preparation: Preparation & { readonly kind: 'table' },
-  predictor: Predictor,
+  predictor: ExamplePredictor,
 ): Promise<Predictions> {
   const encoded = await encodeNewRows(files, preparation);
   const { parts } = encoded;
+  const { warnings, notices } = rowWarnings(encoded, preparation);
+  const outputs = await predictor.run(
+    encodePiecewise({ ...encoded, shape: [encoded.width] }, preparation.piecewise).features,
+  );
+  const table = tableResults(parts, files.length > 1, (row) => ({ outputs: outputs[row], warning: warnings.get(row) }));
+  return { task: taskOf(preparation.layout), ...table, notices: [...encoded.notices, ...notices, ...table.notices] };
+}
+
+/** The tables' own cells beside each row's result. */
+export function tableResults(
+  parts: readonly TablePart[],
+  hasFileColumn: boolean,
+  resultOf: (row: number) => Omit<PredictedRow, 'input'>,
+): Omit<Predictions, 'task'> {
   const { names, spellings } = joinHeaders(parts.map(({ header }) => header));
-  const hasFileColumn = files.length > 1;
   const inputs = parts.flatMap((part, i) => {
     const own = spellings[i]!;
     const columns = names.map((name) => (own.has(name) ? part.column(own.get(name)!) : undefined));
@@ -51,10 +64,6 @@ export async function predictRows(
       ...columns.map((cells) => inputCell(cells?.[row])),
     ]);
   });
-  const { warnings, notices } = rowWarnings(encoded, preparation);
-  const outputs = await predictor.run(
-    encodePiecewise({ ...encoded, shape: [encoded.width] }, preparation.piecewise).features,
-  );
   // Blank rows keep their place, so that the output lines up with the input.
   const rows: PredictedRow[] = [];
   let row = 0;
@@ -62,16 +71,11 @@ export async function predictRows(
     const input = [...(hasFileColumn ? [file] : []), ...names.map(() => null)];
     for (let i = 0, blank = 0; i <= rowCount; i++) {
       for (; blankRows[blank] === i; blank++) rows.push({ input, outputs: undefined, warning: 'the row is empty' });
-      if (i < rowCount) rows.push({ input: inputs[row]!, outputs: outputs[row], warning: warnings.get(row++) });
+      if (i < rowCount) rows.push({ input: inputs[row]!, ...resultOf(row++) });
     }
   }
   const blanks = rows.length === row ? [] : [`No prediction for ${counted(rows.length - row, 'empty row')}.`];
-  return {
-    task: taskOf(preparation.layout),
-    columns: hasFileColumn ? [distinctName('file', new Set(names)), ...names] : names,
-    rows,
-    notices: [...encoded.notices, ...notices, ...blanks],
-  };
+  return { columns: hasFileColumn ? [distinctName('file', new Set(names)), ...names] : names, rows, notices: blanks };
 }
 
 /** Merges the files' headers, and maps each file's spellings to them. `Age` matches `age`, unless one file has both. */
@@ -92,7 +96,7 @@ function joinHeaders(headers: readonly (readonly string[])[]) {
   return { names: [...names], spellings };
 }
 
-function taskOf({ targets }: TableLayout): Task {
+export function taskOf({ targets }: TableLayout): Task {
   const [first] = targets;
   if (first?.kind === 'category') return { kind: 'classification', target: first.name, classes: first.values };
   return {

@@ -70,6 +70,7 @@ export const CAPABILITIES = [
   'published-base',
   'slices',
   'warm-start',
+  'classifiers',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

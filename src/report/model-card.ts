@@ -7,7 +7,14 @@ import { isHubDataset } from '../data-loading/hub-dataset-files.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
 import { parseDatasetName } from '../hub/dataset-name.ts';
 import { hubNameOf, nameOfModel } from '../hub/model.ts';
-import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/models/model.ts';
+import {
+  type ExampleConfig,
+  isClassifier,
+  isLanguage,
+  type ModelConfig,
+  needsPyTorch,
+  titleOf,
+} from '../ml/models/model.ts';
 import { errorText, shareText, scoreText as unitlessText } from '../model-metrics/format.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import { innerStepsAt } from '../outer/settings.ts';
@@ -40,7 +47,7 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary, autoC
   const loss = (value: number | null): string => value?.toFixed(4) ?? 'not measured';
   const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
   return `---
-${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `pipeline_tag: ${TASKS[model.architecture]}`}
+${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `${isClassifier(model) ? 'library_name: transformers\n' : ''}pipeline_tag: ${pipelineOf(model)}`}
 ${datasetLines(job)}tags:
 - heliotrope
 ${model === null ? '' : `- ${needsPyTorch(model) ? model.modelType : model.architecture}\n`}- decentralized-training${rl === undefined ? '' : '\n- grpo'}${job.dpo === undefined ? '' : '\n- dpo'}${s.simulation === undefined ? '' : '\n- simulated-homes'}
@@ -66,7 +73,7 @@ ${
         .join('')
 }${carbonRate(s, unit)}- Data: ${isMixture(job) ? mixtureOf(job, s) : `${dataOf(job)}.`}
 
-${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : IN_PYTORCH}
+${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : isClassifier(model) ? inPipeline(model) : IN_PYTORCH}
 `;
 }
 
@@ -103,11 +110,17 @@ function metricRows(metrics: Summary['metrics']): string {
           [`MAE of ${name}`, errorText(mae, unit)],
           [`R² of ${name}`, unitlessText(r2)],
         ])
-      : [
-          ['accuracy of the majority baseline', shareText(metrics.baseline.accuracy)],
-          ['balanced accuracy', shareText(metrics.balancedAccuracy)],
-          ['AUC', unitlessText(metrics.auc)],
-        ];
+      : metrics.task === 'multi-label'
+        ? [
+            ['micro F1', unitlessText(metrics.microF1)],
+            ['macro F1', unitlessText(metrics.macroF1)],
+            ['AUC', unitlessText(metrics.auc)],
+          ]
+        : [
+            ['accuracy of the majority baseline', shareText(metrics.baseline.accuracy)],
+            ['balanced accuracy', shareText(metrics.balancedAccuracy)],
+            ['AUC', unitlessText(metrics.auc)],
+          ];
   return rows.map(([name, value]) => `| ${markdownText(name!)} | | ${markdownText(value!)} |\n`).join('');
 }
 
@@ -155,7 +168,14 @@ const IN_SIMULATED_HOMES = `**Trained in simulated homes.** The training is real
 Energy and emissions on this card are estimates for the computer that ran the training. The kWh that the report and
 \`summary.json\` give for the homes are those of simulated machines in accelerated time.`;
 
-const TASKS = { mlp: 'tabular-classification', cnn: 'image-classification' } as const;
+const TASKS = { mlp: 'tabular', cnn: 'image', text: 'text', images: 'image' } as const;
+const pipelineOf = (model: ExampleConfig): string =>
+  `${TASKS[isClassifier(model) ? model.input : model.architecture]}-classification`;
+
+const inPipeline = (model: ExampleConfig): string => `\`\`\`python
+from transformers import pipeline
+classify = pipeline("${pipelineOf(model)}", model="FOLDER")
+\`\`\``;
 
 const inTransformers = (autoClass: string): string => `\`\`\`python
 from transformers import ${autoClass}, AutoTokenizer
@@ -198,7 +218,7 @@ function sentence(
     : '';
   const adapted =
     lora !== undefined
-      ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights. Heliotrope exports them separately in the format \`peft\`.`
+      ? ` Only low-rank adapters${isLanguage(model) ? modules : ' and the head'} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights.${isLanguage(model) ? ' Heliotrope exports them separately in the format `peft`.' : ''}`
       : '';
   const how =
     s.islands > 1

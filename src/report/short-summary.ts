@@ -7,7 +7,7 @@ import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.
 import { epochsText, runStepsText, shortfallText } from '../api-schemas/work-text.ts';
 import { errorText, scoreText as metricText, shareText } from '../model-metrics/format.ts';
 import type { ModelMetrics } from '../model-metrics/metrics.ts';
-import { shortName } from '../model-metrics/text.ts';
+import { multiLabelText, shortName } from '../model-metrics/text.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
@@ -200,6 +200,7 @@ function metricsFact(metrics: ModelMetrics): Fact {
     );
     return { priority: 'essential', label: 'errors', text: errors.join('; ') };
   }
+  if (metrics.task === 'multi-label') return { priority: 'essential', label: 'F1', text: multiLabelText(metrics) };
   const { auc, balancedAccuracy, baseline } = metrics;
   const text = `${metricText(auc)}; balanced accuracy ${shareText(balancedAccuracy)}; majority class ${shareText(baseline.accuracy)}`;
   return { priority: 'useful', label: 'AUC', text };

@@ -26,6 +26,13 @@ const preparationSchema = withFields<Preparation>(
       targetScaling: scaling.optional(),
     }),
     z.object({
+      kind: z.literal('classifier'),
+      ...examples,
+      input: z.object({ kind: z.enum(['text', 'images']), columns: z.array(z.string()) }),
+      labels: z.object({ task: z.string(), layout: z.object({ targets: columns }) }),
+      targetScaling: scaling.optional(),
+    }),
+    z.object({
       kind: z.literal('images'),
       ...examples,
       format: z.object({ channels: z.int(), height: z.int(), width: z.int(), classes: z.array(z.string()) }).optional(),

@@ -20,10 +20,12 @@ const REVIEWED: Readonly<Record<string, string>> = {
   question: 'columns minSites minCount differentialPrivacy.epsilon differentialPrivacy.delta',
   'question.columns.*': 'range mean deviation bins quantiles categories',
   model: `layers width heads keyValueHeads hiddenWidth tied ropeTheta normEpsilon hidden task stages personal base
-    baseSha256 weights unit tokensPerStep`,
+    baseSha256 weights unit tokensPerStep headOnly`,
   'model.lora': `rank alpha targets modulesToSave trainableTokens expertRank tokenRows.modules tokenRows.ids
     tokenRows.scale experts.rank experts.targets`,
-  data: 'paths field private table target columns decimal dateOrder numericEncoding images labels size.height size.width',
+  'model.classifier': 'input labels className outputLayer tensors storedNames flop activations',
+  data: `paths field private table target text image columns decimal dateOrder numericEncoding images labels
+    size.height size.width`,
   rl: `promptField answerField chat heldOut groupSize maxTokens temperature learners maxStaleness clip klWeight
     heldOutPrompts`,
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',

@@ -55,6 +55,7 @@ export const PACKAGES: readonly string[] = [
   'cryptography==51.0.1',
   'numpy==2.4.6',
   'peft==0.22.0',
+  'pillow==13.1.0',
   'safetensors==0.8.0',
   'tokenizers==0.23.3',
   'transformers==5.27.1',

@@ -16,7 +16,6 @@ import { flopPerStep } from '../../island/core/step-flop.ts';
 import { exampleBatches } from '../../island/node/data/island-data.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { predictBatches } from '../../ml/inference/predict-batches.ts';
-import { openWeights } from '../../ml/models/hugging-face.ts';
 import { type ExampleConfig, isLanguage, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameters, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { Trainer } from '../../ml/training/trainer.ts';
@@ -24,7 +23,7 @@ import { compareOutputs, type SiteComparison } from '../../model-metrics/compari
 import { isMeasurable, type Outputs } from '../../model-metrics/totals.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
+import { openTrainedModel, requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { readPreparation } from './saved-preparation.ts';
@@ -42,7 +41,8 @@ export interface CompareOptions {
 /** Whether the folder has a table or image model from a federation. */
 export const isComparable = (folder: string): boolean =>
   ['run.yaml', 'preparation.json'].every((name) => existsSync(path.join(folder, name))) &&
-  holdsOutOwn(storedJobOf(folder));
+  holdsOutOwn(storedJobOf(folder)) &&
+  storedJobOf(folder).model.classifier === undefined;
 
 /**
  * @param folder of the federation's result, or of the site's personalized model
@@ -55,12 +55,12 @@ export async function compareWithLocal(
   options: CompareOptions,
 ): Promise<SiteComparison> {
   requireRunnableModel(folder);
-  const { model, parameters, close } = openWeights(folder);
+  const { model, parameters, close } = openTrainedModel(folder);
   try {
     if (isLanguage(model) || !isComparable(folder))
       throw new HelioError(
         'HELIO-1006',
-        `${folder} is not a table or image model from a federation (data.private).`,
+        `${folder} is not an mlp or cnn from a federation (data.private).`,
         'Remove --compare.',
       );
     return await compare(storedJobOf(folder), readPreparation(folder), model, parameters, data, options);

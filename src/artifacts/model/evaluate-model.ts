@@ -2,18 +2,16 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
-import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { tokenizerFolderOf } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
-import type { Batch, BatchList } from '../../data/batches.ts';
+import type { BatchList } from '../../data/batches.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { isClassOf } from '../../data/images/image-folder.ts';
 import { findClassRoot, isFolder } from '../../data/images/listing.ts';
 import { namedData } from '../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
-import { classesOf } from '../../data-loading/image-data.ts';
 import { requireValidationData } from '../../data-loading/job-data.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
-import type { Preparation } from '../../data-loading/preparation.ts';
 import {
   type ExamplePreparation,
   type ExampleSubset,
@@ -21,18 +19,15 @@ import {
   openRunExamples,
 } from '../../data-loading/run-data.ts';
 import { type DeviceOption, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
-import { trainingOf } from '../../island/core/layout.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { predictBatches } from '../../ml/inference/predict-batches.ts';
-import type { SavedModel } from '../../ml/models/hugging-face.ts';
+import { predictLabeled } from '../../engine-choice/open-predictor.ts';
 import { isLanguage, isRegression, type LanguageConfig, modelForContext } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { Trainer } from '../../ml/training/trainer.ts';
 import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
-import { isMeasurable } from '../../model-metrics/totals.ts';
+import { columnOf, examplesIn, isMeasurable, type Outputs } from '../../model-metrics/totals.ts';
 import { hasReferenceSet, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
+import { lossOf } from '../../run/checkpoints/held-out-metrics.ts';
+import { openTrainedModel, requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { evaluateText, type PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
 import {
   type EvaluationText,
@@ -93,7 +88,7 @@ export async function evaluateModel(
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
   for (const warning of await modelWarnings(folder)) notify(warning);
-  const opened = openModel(folder);
+  const opened = openTrainedModel(folder);
   try {
     const { model } = opened;
     const say: Notify = (notice) => notify(sanitized(notice, 2_000));
@@ -125,14 +120,18 @@ export async function evaluateModel(
           notify,
         );
       onDataReady();
-      const scores = await evaluateExamples(job!, opened, parts);
-      const outputs = await predictBatches(
+      const byPart = await predictLabeled(
         model,
         opened.parameters,
-        batchesOf(parts),
-        nodeRuntime(),
+        parts.map(({ batches }) => batches),
         availableParallelism(),
       );
+      const joined = (key: 'predicted' | 'actual'): Float64Array =>
+        Float64Array.from(byPart.flatMap((part) => [...part[key]]));
+      const outputs = { ...byPart[0]!, predicted: joined('predicted'), actual: joined('actual') };
+      const files = parts.map(({ file }, i) => ({ file, ...scoresOf(byPart[i]!) }));
+      const r2 = isRegression(model) && { r2: 1 - lossOf(outputs).loss / varianceOf(outputs) };
+      const scores = { ...scoresOf(outputs), ...r2, ...(files.length > 1 && { files }) };
       const metrics = isMeasurable(outputs) ? { metrics: metricsOf(outputs, outputLabelsOf(preparation)) } : {};
       return { run: folder, ...scores, ...metrics, data };
     }
@@ -150,10 +149,6 @@ export async function evaluateModel(
   } finally {
     opened.close();
   }
-}
-
-function* batchesOf(parts: readonly Part[]): Generator<Batch> {
-  for (const { batches } of parts) yield* batches;
 }
 
 function checkTextOptions(options: EvalOptions, isText: boolean): void {
@@ -186,39 +181,9 @@ function textFor(
   return textOfFiles(data, tokenizer, positions, options, job && 'field' in job.data ? job.data.field : undefined);
 }
 
-async function evaluateExamples(
-  job: Job,
-  { model, parameters }: SavedModel,
-  parts: readonly Part[],
-): Promise<Omit<ModelEvaluation, 'run' | 'data'>> {
-  const evaluator = await Trainer.create(
-    { ...trainingOf(job, model), precision: 'float32', runtime: nodeRuntime(), threads: availableParallelism() },
-    parameters,
-  );
-  const files = [];
-  let [lossSum, tokens, correct]: [number, number, number | undefined] = [0, 0, undefined];
-  for (const { file, batches } of parts) {
-    const part = await evaluator.evaluate(batches);
-    lossSum += part.lossSum;
-    tokens += part.tokens;
-    if (part.correct !== undefined) correct = (correct ?? 0) + part.correct;
-    files.push({
-      file,
-      loss: part.lossSum / part.tokens,
-      ...(part.correct === undefined ? {} : { accuracy: part.correct / part.tokens }),
-      tokens: part.tokens,
-    });
-  }
-  await evaluator.release();
-  const loss = lossSum / tokens;
-  const r2 = isRegression(model) ? 1 - loss / varianceOf(parts.flatMap(({ batches }) => [...batches])) : null;
-  return {
-    loss,
-    ...(r2 === null ? {} : { r2 }),
-    ...(correct === undefined ? {} : { accuracy: correct / tokens }),
-    tokens,
-    ...(files.length === 1 ? {} : { files }),
-  };
+function scoresOf(outputs: Outputs): Pick<ModelEvaluation, 'loss' | 'accuracy' | 'tokens'> {
+  const { loss, accuracy } = lossOf(outputs);
+  return { loss, ...(accuracy !== undefined && { accuracy }), tokens: examplesIn(outputs) };
 }
 
 /** Throws if the model was shared without its data paths, because the data exist only on the original host. */
@@ -250,13 +215,8 @@ function checkHostExamples(job: Job, run: string, examples: number, notify: Noti
 }
 
 /** The variance of the targets, averaged over outputs: the mean squared error of always predicting the mean. */
-function varianceOf(batches: readonly Batch[]): number {
-  const outputs = batches[0]!.targetShape[1] ?? 1;
-  const columns = Array.from({ length: outputs }, (_, j) =>
-    batches.flatMap(({ targets, count }) =>
-      Array.from({ length: count }, (_, row) => Number(targets[row * outputs + j])),
-    ),
-  );
+function varianceOf({ actual, width }: Outputs): number {
+  const columns = Array.from({ length: width }, (_, j) => [...columnOf(actual, width, j)]);
   const average = (values: readonly number[]): number => values.reduce((sum, x) => sum + x, 0) / values.length;
   return average(
     columns.map((column) => {
@@ -298,14 +258,18 @@ async function heldOutExamples(
 /** Each table or image folder is scored separately. A folder with splits contributes its test split. */
 function partsOf(
   job: Job,
-  preparation: Preparation,
+  preparation: ExamplePreparation,
   data: readonly string[],
   notify: Notify,
 ): readonly (readonly string[])[] {
-  if ('table' in job.data) return data.map((file) => [file]);
-  if (preparation.kind !== 'images' || !data.every(isFolder)) return [data];
+  if (!data.every(isFolder) || preparation.kind === 'table')
+    return 'table' in job.data ? data.map((file) => [file]) : [data];
   return data.map((folder) => {
-    const { root, notices } = findClassRoot(folder, 'test', isClassOf(classesOf(preparation)));
+    const { root, notices } = findClassRoot(
+      folder,
+      'test',
+      isClassOf(outputLabelsOf(preparation).map(({ name }) => name)),
+    );
     for (const notice of notices) notify(notice);
     return [root];
   });

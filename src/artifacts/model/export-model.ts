@@ -1,6 +1,6 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
-import { checkAdapterBase, openModel, requireSameBase } from '../../config/model-chain.ts';
+import { checkAdapterBase, requireSameBase } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
@@ -11,7 +11,7 @@ import { baseReference } from '../../ml/models/adapter.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../../ml/models/adapter-config.ts';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { savedTensors, saveWeights } from '../../ml/models/hugging-face.ts';
-import { isLanguage, needsPyTorch, parametersOf } from '../../ml/models/model.ts';
+import { isClassifier, isLanguage, needsPyTorch, parametersOf } from '../../ml/models/model.ts';
 import { isAdapterFolder } from '../../ml/models/model-folder.ts';
 import { saveOnnx } from '../../ml/models/onnx-file.ts';
 import { readText, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
@@ -22,6 +22,7 @@ import { outputsGraph } from '../../ml/training/training-graph.ts';
 import {
   isExternalRun,
   openLanguageModel,
+  openTrainedModel,
   requireOwnModel,
   requireWeights,
   type TrainedLanguageModel,
@@ -31,6 +32,7 @@ import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { writeModelfile } from '../../run-folder/modelfile-path.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
@@ -77,6 +79,7 @@ export function writeModel(
   runs: string,
   notify: (notice: string) => void,
 ): string {
+  if (format === 'transformers' && isClassifierFolder(runs, run)) return copyExternal(findRun(runs, run), out);
   switch (format) {
     case 'onnx':
       return writeOnnx(findRun(runs, run), out, notify);
@@ -87,6 +90,10 @@ export function writeModel(
     case 'peft':
       return writePeft(findRun(runs, run), out, notify);
   }
+}
+
+function isClassifierFolder(runs: string, run: string): boolean {
+  return orUndefined(() => storedJobOf(findRun(runs, run)).model.classifier) !== undefined;
 }
 
 /** Opens a model lazily, so that only the tensor being written is in memory. */
@@ -102,13 +109,13 @@ function withOpened(runs: string, run: string, work: (trained: TrainedLanguageMo
 function writeOnnx(folder: string, out: string | undefined, notify: (notice: string) => void): string {
   requireWeights(folder);
   requireOwnModel(folder);
-  const opened = openModel(folder);
+  const opened = openTrainedModel(folder);
   try {
     const model = withTrainedContext(folder, opened.model);
-    if (needsPyTorch(model))
+    if (needsPyTorch(model) || isClassifier(model))
       throw new HelioError(
         'HELIO-1006',
-        `Heliotrope writes ONNX only for models that its embedded engine computes, and this ${model.modelType} model needs PyTorch.`,
+        `Heliotrope writes ONNX only for models that its embedded engine computes, and this ${needsPyTorch(model) ? `${model.modelType} model` : 'classifier'} needs PyTorch.`,
         'Export with --format transformers, and convert that folder with `optimum-cli export onnx` if Optimum supports the model.',
       );
     const file = path.resolve(out ?? path.join(folder, 'model.onnx'));

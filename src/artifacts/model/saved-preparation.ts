@@ -11,7 +11,7 @@ export function readPreparation(folder: string): ExamplePreparation {
 }
 
 export function withoutTargetScaling(preparation: ExamplePreparation): ExamplePreparation {
-  if (preparation.kind !== 'table') return preparation;
+  if (preparation.kind === 'images') return preparation;
   const { targetScaling: _, ...unscaled } = preparation;
   return unscaled;
 }

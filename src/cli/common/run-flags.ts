@@ -47,7 +47,7 @@ export const withRunFlags = (command: Command): Command =>
   )
     .argument('[run.yaml]')
     .argument('[key=value...]')
-    .option('--model <name>', 'model to fine-tune with LoRA: a name on the Hugging Face Hub, or a folder')
+    .option('--model <name>', 'pretrained model to fine-tune: a name on the Hugging Face Hub, or a folder')
     .option('--data <path>', 'training data: a file, folder, pattern or URL; may be repeated', collect)
     .option('--lr <rate>', 'peak learning rate (inner.learningRate)')
     .option('--epochs <n>', "passes over the data (stop.epochs); replaces the run file's number of steps")
@@ -185,7 +185,8 @@ function overridesOf(
         '--data is given, but the run file has a mixture (data.sources).',
         'Name the source whose files to replace, such as the first: --set data.sources.0.paths=PATH.',
       );
-    const isTable = section?.table !== undefined || assignments.some(({ key }) => key === 'data.target');
+    const isTable =
+      section?.table !== undefined || assignments.some(({ key }) => /^data\.(target|text|image)$/.test(key));
     const isWhole = section === undefined && data.length === 1;
     const key = isTable
       ? 'data.table'

@@ -18,6 +18,8 @@ export interface DataFacts {
   readonly targets: { readonly perStep: number; readonly perEpoch: number };
   readonly isStreamed?: boolean;
   readonly task?: 'classification' | 'regression' | undefined;
+  /** The sequence length of a pretrained classifier. */
+  readonly context?: number | undefined;
   /** How the text was split and cut into sequences, which had to be decided before it could be counted. */
   readonly text?: { context: number; packing: boolean; heldOut: number; validationTokens: number } | undefined;
 }

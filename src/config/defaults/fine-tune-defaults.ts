@@ -1,8 +1,10 @@
 /** The learning rates of supervised and preference fine-tuning, which follow from the base model's width. */
+
 import type { FineTuneOptimizer } from '../../outer/elastic.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { interpolate } from './choice.ts';
+import { classifierRate, trainsClassifier } from './classifier-defaults.ts';
 
 export const isFineTune = ({ model, rl }: Pick<RunFile, 'model' | 'rl'>): boolean =>
   model.base !== undefined && rl === undefined;
@@ -63,6 +65,7 @@ function shortRunFactor(file: RunFile, width: number): number {
 
 /** The default peak learning rate for a base model of this width. */
 export function fineTuneRate(optimizer: Job['inner']['optimizer'], file: RunFile, knownWidth?: number): number {
+  if (trainsClassifier(file)) return classifierRate(optimizer, file);
   const width = knownWidth ?? NARROW;
   const isLora = file.model.lora !== undefined;
   const { supervised, dpo } = CUSTOMARY_RATES[isLora ? 'lora' : 'full'];

@@ -3,6 +3,10 @@ import { isFolder, listImages } from '../../data/images/listing.ts';
 import { Tally } from '../../data/images/tally.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
 
+/** A pretrained model's folder of images may have a few text files, such as a README and a license. */
+const MAX_NOTES = 3;
+const MIN_IMAGES_PER_NOTE = 20;
+
 /**
  * Reads `data: FOLDER` as `data: { images: FOLDER }` if the folder has images, and either it has no text or the model
  * is an image model. This accesses the disk, so it must never be used for submitted run files.
@@ -10,10 +14,12 @@ import { filesOf } from '../../data/text/corpus-files.ts';
  * @param base the base of relative paths
  */
 export function withImageShorthand(file: unknown, base: string): unknown {
-  const { data, model } = (file ?? {}) as { data?: unknown; model?: { architecture?: unknown } | null };
+  const { data, model } = (file ?? {}) as { data?: unknown; model?: { architecture?: unknown; base?: unknown } | null };
   if (typeof data !== 'string' || !isFolder(path.resolve(base, data))) return file;
   const readsImages = model?.architecture === 'cnn' || model?.architecture === 'mlp';
-  if (!readsImages && filesOf(data, base, 'may be none').length > 0) return file;
-  const hasImages = listImages(path.resolve(base, data), new Tally()).length > 0;
-  return hasImages ? { ...(file as object), data: { images: data } } : file;
+  const texts = readsImages ? 0 : filesOf(data, base, 'may be none').length;
+  const hasBase = typeof model === 'string' || model?.base !== undefined;
+  if (texts > (hasBase ? MAX_NOTES : 0)) return file;
+  const images = listImages(path.resolve(base, data), new Tally()).length;
+  return images > MIN_IMAGES_PER_NOTE * texts ? { ...(file as object), data: { images: data } } : file;
 }

@@ -5,6 +5,7 @@ import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../protocol/run-
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
 import { because, type Choice, type Choices, GENERAL, isOwn, twoDigits } from './choice.ts';
+import { trainsClassifier } from './classifier-defaults.ts';
 import type { Facts } from './facts.ts';
 import {
   fineTuneRate,
@@ -44,6 +45,7 @@ export function optimizerDefault(file: RunFile, facts: Facts): Choice {
     isOwn(muonMomentum, DEFAULT_MUON_MOMENTUM) ||
     isOwn(adamRate, adamRateOf(file, rate ?? defaultRate('adamw', file, facts.width)));
   if (configuresMuon || outer.strategy === 'muloco') return use('muon', 'other keys of the run file configure Muon');
+  if (trainsClassifier(file)) return use('adamw', 'it is customary for pretrained classifiers');
   if (file.dpo !== undefined || trainsWholeModules(file))
     return use('adamw', 'Muon was not measured with DPO or model.lora.modulesToSave');
   const isWide = isFineTune(file) && width > MAX_MEASURED_WIDTH;
@@ -65,7 +67,7 @@ export function optimizerDefault(file: RunFile, facts: Facts): Choice {
 
 /** Pretrained embeddings beside Muon's adapters do not tolerate a share of Muon's rate. */
 const adamRateOf = (file: RunFile, rate: number): number =>
-  trainsWholeModules(file) ? fineTuneRate('adamw', file) : ADAM_SHARE * rate;
+  trainsWholeModules(file) || trainsClassifier(file) ? fineTuneRate('adamw', file) : ADAM_SHARE * rate;
 
 /** @param file with its optimizer, but without the defaults of `merging` */
 export function innerDefaults(
@@ -82,7 +84,11 @@ export function innerDefaults(
   const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
   const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
   const basis =
-    model.base === undefined ? 'a new model' : `this kind of fine-tune at a hidden size of ${integer(width)}`;
+    model.base === undefined
+      ? 'a new model'
+      : trainsClassifier(file)
+        ? "the classifier's trained layers"
+        : `this kind of fine-tune at a hidden size of ${integer(width)}`;
   return [
     because(
       `for ${optimizer}, ${basis} and a run of this length`,

@@ -16,9 +16,9 @@ const MAX_STREAMED_STEPS = 10_000;
 
 type Amounts = Pick<DataFacts, 'targets'>;
 
-/** A table is read before its batch size is chosen. A DP-SGD step samples at most its whole shard. */
+/** Examples are read before their batch size is chosen. A DP-SGD step samples at most its whole shard. */
 function targetsPerStep({ data, batch, inner, islands }: RunFile, { targets }: Amounts): number {
-  const perStep = data && 'table' in data ? batch : targets.perStep;
+  const perStep = data && ('table' in data || 'images' in data) ? batch : targets.perStep;
   return inner.differentialPrivacy === undefined ? perStep : Math.min(perStep, targets.perEpoch / islands);
 }
 

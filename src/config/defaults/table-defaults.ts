@@ -12,13 +12,13 @@ export const usesTableInner = (inner: Mapping, outer: unknown): boolean =>
   inner.differentialPrivacy === undefined;
 
 /**
- * Adds defaults to an unvalidated run file that has a table, or images and no architecture. Others are unchanged.
+ * Adds defaults to an unvalidated run file that has a table, or images and no architecture, and no base. Others are unchanged.
  * `table-size-defaults.ts` adapts them once the table is read.
  */
 export function withTableDefaults(file: unknown): unknown {
   if (!isMapping(file) || !isMapping(file.data)) return file;
   const { model = {}, inner = {}, outer, data } = file;
-  if (!isMapping(model)) return file;
+  if (!isMapping(model) || model.base !== undefined) return file;
   const isNamed = 'architecture' in model;
   if ('images' in data && !isNamed)
     return { ...file, model: { architecture: 'hidden' in model ? 'mlp' : 'cnn', ...model } };

@@ -2,6 +2,7 @@
  * The size of sequences and validations, and the intervals of validations and checkpoints. The rules count tokens
  * instead of time, so a run that repeats exactly also validates at the same steps.
  */
+
 import { roundsIn } from '../../outer/settings.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { hasValidationData } from '../../protocol/run-file/job.ts';
@@ -13,6 +14,7 @@ import {
   type RunFile,
 } from '../../protocol/run-file/run-file.ts';
 import { because, type Choices, GENERAL, isOwn } from './choice.ts';
+import { trainsClassifier } from './classifier-defaults.ts';
 import type { Facts } from './facts.ts';
 import { isFineTune, isPrivate } from './fine-tune-defaults.ts';
 import { stepsPerEpoch } from './length-defaults.ts';
@@ -32,7 +34,7 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
   const { data, model, rl, evaluation } = file;
   const { text } = facts.data ?? {};
   const usual = facts.contextLength === undefined ? FRESH_CONTEXT : Math.min(facts.contextLength, BASE_CONTEXT);
-  const context = text?.context ?? file.context ?? usual;
+  const context = text?.context ?? facts.data?.context ?? file.context ?? usual;
   const isSharedText = data !== undefined && 'paths' in data && !data.private && !isMixture({ data });
   const tokens = Math.min(evaluation.tokens, Math.max(MIN_VALIDATED_TOKENS, VALIDATED_SEQUENCES * context));
   const isSmall = isSharedText && (model.base ?? rl ?? Object(written.evaluation).tokens) === undefined;
@@ -68,7 +70,9 @@ export function fineTunePace(file: RunFile, innerSteps: number, facts: Facts) {
   const countsValidations = totalSteps === undefined && (patience ?? loss) !== undefined;
   if (!ranksModels(file, facts) || countsValidations || isEndless(steps)) return undefined;
   const epoch = stepsPerEpoch(file, facts.data!);
-  const validated = file.evaluation.tokens / (file.context! * file.batch * file.islands);
+  const { tokens } = file.evaluation;
+  const rows = trainsClassifier(file) ? Math.min(tokens, facts.data!.validation) : tokens / file.context!;
+  const validated = rows / (file.batch * file.islands);
   // Many epochs of a few steps each need not all be validated.
   const minInterval = Math.min(steps / ENOUGH_VALIDATIONS, innerSteps);
   return { epoch, interval: Math.ceil(Math.max(minInterval, Math.min(epoch, TRAINED_PER_VALIDATED * validated))) };

@@ -1,12 +1,15 @@
 /** Tells what kind of training data a file holds, from its name and its first bytes. */
+
 import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
+import { parquetShape } from '../../data/parquet.ts';
 import { readRecords } from '../../data/text/record-files.ts';
 import { layoutOfColumns } from '../../data/text/records.ts';
 import { foldName } from '../../formats/cells.ts';
 import { readTableFile } from '../../formats/table-file.ts';
+import { decodeText } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
 import { inspectRecords, inspectText, type TextContent } from './inspect-text.ts';
 
@@ -41,6 +44,22 @@ export async function inspectFile(file: string, wantsTable = false): Promise<Fil
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
     return unusable(`cannot be read (${code ?? message})`);
+  }
+}
+
+/** The columns of a table, or the fields of a file's first record. Undefined for other files, and for damaged ones. */
+export async function columnsOfFile(file: string): Promise<readonly string[] | undefined> {
+  const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
+  const source = { name: file, code: 'HELIO-1003' } as const;
+  try {
+    if (name.endsWith('.parquet')) return (await parquetShape(file)).columns;
+    if (/\.([ct]sv|xlsx|json)$/.test(name)) return (await readTableFile(file, { source })).header;
+    if (!/\.(jsonl|ndjson)$/.test(name)) return undefined;
+    const head = await readHead(file, (each) => each.includes(10, 8) || each.length >= MAX_RECORD_BYTES);
+    return Object.keys(JSON.parse(decodeText(head, source).text.trim().split('\n')[0]!));
+  } catch {
+    // The file's reader reports why.
+    return undefined;
   }
 }
 

@@ -19,9 +19,20 @@ type Rgba = Uint8Array | Uint8ClampedArray;
 /** Decodes to [height, width, 4] without applying the orientation. Throws {@link DamagedImage} on failure. */
 export async function decodeImage(bytes: Buffer, header: ImageHeader): Promise<Rgba> {
   // Loaded outside the try block, so that a load failure is not reported as a damaged image.
-  const decode = await (header.type === 'png' ? pngDecoder() : header.isCmyk ? cmykDecoder(header) : jpegDecoder());
+  const decode = await (header.type === 'png' ? pngDecoder() : header.isCmyk ? cmykDecoder() : jpegDecoder());
+  return decodeWith(decode, bytes, header);
+}
+
+/** Like {@link decodeImage}, with every decoder loaded ahead. Use it only on files that have been decoded before. */
+export async function loadDecoders(): Promise<(bytes: Buffer, header: ImageHeader) => Rgba> {
+  const [cmyk, jpeg] = await Promise.all([cmykDecoder(), jpegDecoder()]);
+  return (bytes, header) =>
+    decodeWith(header.type === 'png' ? pngDecoder() : header.isCmyk ? cmyk : jpeg, bytes, header);
+}
+
+function decodeWith(decode: Decoder, bytes: Buffer, header: ImageHeader): Rgba {
   try {
-    const { data, width, height } = decode(bytes);
+    const { data, width, height } = decode(bytes, header);
     if (width === header.width && height === header.height && data.length === 4 * width * height) return data;
   } catch (cause) {
     throw new DamagedImage('cannot be decoded', { cause });
@@ -29,7 +40,10 @@ export async function decodeImage(bytes: Buffer, header: ImageHeader): Promise<R
   throw new DamagedImage('does not match its header');
 }
 
-type Decoder = (bytes: Buffer) => { readonly data: Rgba; readonly width: number; readonly height: number };
+type Decoder = (
+  bytes: Buffer,
+  header: ImageHeader,
+) => { readonly data: Rgba; readonly width: number; readonly height: number };
 
 const load = createRequire(import.meta.url);
 const compile = (file: string): object => new WebAssembly.Module(readFileSync(load.resolve(file)));
@@ -88,10 +102,10 @@ function startPng(): Decoder {
   };
 }
 
-async function cmykDecoder({ width, height }: ImageHeader): Promise<Decoder> {
+async function cmykDecoder(): Promise<Decoder> {
   const { decode } = (await import('jpeg-js')).default;
-  const limits = { maxResolutionInMP: (width * height + 1) / 1e6, maxMemoryUsageInMB: 2_048 };
-  return (bytes) => decode(bytes, { useTArray: true, ...limits });
+  return (bytes, { width, height }) =>
+    decode(bytes, { useTArray: true, maxResolutionInMP: (width * height + 1) / 1e6, maxMemoryUsageInMB: 2_048 });
 }
 
 interface MozJpeg {

@@ -53,28 +53,21 @@ export async function readImageFolders(
   const { format: known } = options;
   const source = folders.join(', ');
   const tally = new Tally();
-  const isClass = isClassOf(known?.classes ?? []);
-  const roots = folders.map((folder) => findClassRoot(folder, 'train', isClass));
-  const found = roots.flatMap(({ root }) => listClasses(root, tally));
-  const { images: listed, notices: changes } = originalImages(found, options.listing);
+  const { images: listed, notices: ofListing } = listClassFolders(folders, known?.classes, options.listing, tally);
   const size = known ?? options.size ?? chooseSize(listed, options.sideMultiple ?? 1);
   checkMemory(source, listed.length, size, known?.channels ?? 1);
   const images: (ClassImage & { readonly planes: readonly Uint8Array[] })[] = [];
   for (const image of listed) {
     const planes = await loadImage(image.file, size, tally);
     if (typeof planes === 'string') tally.add(SKIPPED[planes], image.file);
-    else if (known !== undefined && !isClass(image.folder)) throw unknownClass(source, image, known);
     else images.push({ ...image, planes });
   }
-  if (images.length === 0) throw noImages(source, tally);
-  const names = [...new Set(images.map(({ folder }) => folder))];
-  const classes = known?.classes ?? chooseClasses(source, names);
-  const labels = new Map(classes.map((name, label) => [classKey(name), label]));
+  const { classes, labels, notices: ofClasses } = labelClassFolders(source, images, known?.classes, tally.notices());
   const grayscale = images.filter(({ planes }) => planes.length === 1).length;
   const channels = known?.channels ?? (grayscale === images.length ? 1 : 3);
   const { height, width } = size;
   checkMemory(source, images.length, size, channels);
-  const ordered = mixClasses(images.map((image) => ({ ...image, label: labels.get(classKey(image.folder))! })));
+  const ordered = mixClasses(images.map((image, i) => ({ ...image, label: labels[i]! })));
   const length = channels * height * width;
   const features = new Float32Array(ordered.length * length);
   for (const [row, { planes }] of ordered.entries())
@@ -86,12 +79,50 @@ export async function readImageFolders(
     listing: listingOf(listed),
     imageFiles: ordered.map(({ file }) => file),
     notices: [
-      ...changes,
-      ...roots.flatMap(({ notices }) => notices),
+      ...ofListing,
       ...tally.notices(),
       ...(channels === 3 && grayscale > 0 ? [`Converted ${counted(grayscale, 'grayscale image')} to RGB.`] : []),
-      ...classNotices(names, classes, labels),
+      ...ofClasses,
     ],
+  };
+}
+
+/** The images that a run reads from class folders. Nothing is decoded. @param known the classes of an existing run */
+export function listClassFolders(
+  folders: readonly string[],
+  known: readonly string[] | undefined,
+  listing: ImageListing | undefined,
+  tally: Tally,
+): { readonly images: readonly ClassImage[]; readonly notices: readonly string[] } {
+  const roots = folders.map((folder) => findClassRoot(folder, 'train', isClassOf(known ?? [])));
+  const { images, notices } = originalImages(
+    roots.flatMap(({ root }) => listClasses(root, tally)),
+    listing,
+  );
+  return { images, notices: [...notices, ...roots.flatMap((root) => root.notices)] };
+}
+
+/**
+ * The classes, and the label of each usable image.
+ * @param skipped says why other images are not usable
+ */
+export function labelClassFolders(
+  source: string,
+  images: readonly ClassImage[],
+  known: readonly string[] | undefined,
+  skipped: readonly string[],
+): { readonly classes: readonly string[]; readonly labels: readonly number[]; readonly notices: readonly string[] } {
+  if (images.length === 0) throw noImages(source, skipped);
+  const names = [...new Set(images.map(({ folder }) => folder))];
+  const classes = known ?? chooseClasses(source, names);
+  const byKey = new Map(classes.map((name, label) => [classKey(name), label]));
+  const byName = new Map(names.map((name) => [name, byKey.get(classKey(name))]));
+  const unknown = names.find((name) => byName.get(name) === undefined);
+  if (unknown !== undefined) throw unknownClass(source, unknown, classes);
+  return {
+    classes,
+    labels: images.map(({ folder }) => byName.get(folder)!),
+    notices: classNotices(names, classes, byKey),
   };
 }
 
@@ -104,20 +135,20 @@ function listClasses(root: string, tally: Tally): readonly ClassImage[] {
     tally.add('Skipped {image} outside the class folders', file);
     return [];
   });
-  if (images.length === 0) throw noImages(root, tally);
+  if (images.length === 0) throw noImages(root, tally.notices());
   return images;
 }
 
 const LAYOUT =
   'Give a folder with one subfolder of PNG or JPEG images for each class, such as cat/1.png and dog/2.jpg.';
 
-const noImages = (source: string, tally: Tally): HelioError =>
-  new HelioError('HELIO-1003', [`${source} has no usable image in a subfolder.`, ...tally.notices()].join(' '), LAYOUT);
+const noImages = (source: string, skipped: readonly string[]): HelioError =>
+  new HelioError('HELIO-1003', [`${source} has no usable image in a subfolder.`, ...skipped].join(' '), LAYOUT);
 
 const someOf = (names: readonly string[]): string =>
   `${names.slice(0, 20).map(quoted).join(', ')}${names.length > 20 ? ', …' : ''}`;
 
-const unknownClass = (source: string, { folder }: ClassImage, { classes }: ImageFormat): HelioError =>
+const unknownClass = (source: string, folder: string, classes: readonly string[]): HelioError =>
   new HelioError(
     'HELIO-1003',
     `${source} has the class folder ${quoted(folder)}, and the run's classes are ${someOf(classes)}.`,

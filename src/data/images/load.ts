@@ -1,9 +1,12 @@
 /** Turns image files into pixels of one size and channel count. */
+
 import { readFileSync, statSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
-import { decodeImage } from './decode.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
+import { decodeImage, loadDecoders } from './decode.ts';
 import { DamagedImage, type ImageHeader, imageTypeOf, readHeader } from './header.ts';
-import { planesOf, resize, toGray, uprightSize } from './pixels.ts';
+import { type Plane, planesOf, resize, toGray, uprightSize } from './pixels.ts';
 import type { Tally } from './tally.ts';
 
 export const IMAGE_LIMITS = {
@@ -59,6 +62,17 @@ export async function loadImage(
   { height, width, channels }: ImageSize & { readonly channels?: number },
   tally: Tally,
 ): Promise<readonly Uint8Array[] | ImageProblem> {
+  const planes = await decodePlanes(file, tally);
+  if (typeof planes === 'string') return planes;
+  const losesColor = channels === 1 && planes.length === 3;
+  if (losesColor) tally.add("Converted {color image} to grayscale, as the run's images are");
+  if (planes[0]!.height !== height || planes[0]!.width !== width)
+    tally.add(`Resized {image} to ${width} × ${height} pixels`);
+  return (losesColor ? [toGray(planes)] : planes).map((plane) => resize(plane, height, width).data);
+}
+
+/** Like {@link loadImage}, at the image's own size. */
+export async function decodePlanes(file: string, tally: Tally): Promise<readonly Plane[] | ImageProblem> {
   // Decoding blocks the thread, and a host has other runs to serve.
   await setImmediate();
   const opened = open(file);
@@ -70,7 +84,6 @@ export async function loadImage(
   });
   if (rgba === undefined) return 'damaged';
   const { planes, isTransparent } = planesOf(rgba, header);
-  const losesColor = channels === 1 && planes.length === 3;
   if (header.orientation !== 1) tally.add('Rotated {image} by the Exif orientation');
   if (header.isCmyk) tally.add('Converted {image} from CMYK to RGB');
   if (header.is16Bit)
@@ -80,10 +93,24 @@ export async function loadImage(
         : 'Reduced {image} from 16 to 8 bits',
     );
   if (isTransparent) tally.add('Put {image} with transparency on a white background');
-  if (losesColor) tally.add("Converted {color image} to grayscale, as the run's images are");
-  if (planes[0]!.height !== height || planes[0]!.width !== width)
-    tally.add(`Resized {image} to ${width} × ${height} pixels`);
-  return (losesColor ? [toGray(planes)] : planes).map((plane) => resize(plane, height, width).data);
+  return planes;
+}
+
+/** A synchronous {@link decodePlanes} for files that were usable before. It throws HELIO-1003 if one no longer is. */
+export async function planesReader(): Promise<(file: string) => readonly Plane[]> {
+  const decode = await loadDecoders();
+  return (file) => {
+    const opened = open(file);
+    const planes =
+      typeof opened !== 'string' &&
+      orUndefined(() => planesOf(decode(opened.bytes, opened.header), opened.header).planes);
+    if (planes) return planes;
+    throw new HelioError(
+      'HELIO-1003',
+      `The image ${file} was changed or removed during the run.`,
+      'Restore it, and resume the run.',
+    );
+  };
 }
 
 /** Writes the result of {@link loadImage} as [channels, height, width] in 0 … 1. Grayscale fills every channel. */

@@ -62,35 +62,62 @@ export function toGray([red, green, blue]: readonly Plane[]): Plane {
   return { ...red!, data };
 }
 
-/** Bilinear resampling with antialiasing (`resize(size, Image.BILINEAR)`), first the width and then the height. */
-export function resize(plane: Plane, height: number, width: number): Plane {
-  if (plane.height === height && plane.width === width) return plane;
-  return resampleRows(resampleRows(plane, width), height);
+/** Bilinear resampling with antialiasing (`resize(size, Image.BILINEAR)`). */
+export const resize = (plane: Plane, height: number, width: number): Plane =>
+  resample(plane, { length: height, first: 0, count: height }, { length: width, first: 0, count: width }, 'bilinear');
+
+const sinc = (x: number): number => (x === 0 ? 1 : Math.sin(Math.PI * x) / (Math.PI * x));
+
+/** Pillow's filters: the radius, and the weight at a distance within it. */
+const FILTERS = {
+  bilinear: [1, (x: number) => 1 - x],
+  bicubic: [2, (x: number) => (x < 1 ? (1.5 * x - 2.5) * x * x + 1 : -0.5 * (((x - 5) * x + 8) * x - 4))],
+  lanczos: [3, (x: number) => sinc(x) * sinc(x / 3)],
+} as const;
+export type Filter = keyof typeof FILTERS;
+
+/** An axis is resized to `length` pixels, of which `count` are kept, from the `first`. */
+export interface Axis {
+  readonly length: number;
+  readonly first: number;
+  readonly count: number;
+}
+
+/** `resize(size, filter).crop(box)`: first the width and then the height. Only the kept pixels are computed. */
+export function resample(plane: Plane, rows: Axis, columns: Axis, filter: Filter): Plane {
+  const isKept = ({ length, count }: Axis, side: number): boolean => length === side && count === side;
+  if (isKept(rows, plane.height) && isKept(columns, plane.width)) return plane;
+  return resampleRows(resampleRows(plane, columns, filter), rows, filter);
 }
 
 /** Fractional bits of the filter weights. */
 const PRECISION = 22;
 
-/** Resamples each row to `length` pixels and transposes the result, so that two calls resize both axes. */
-function resampleRows({ data, height, width }: Plane, length: number): Plane {
-  const result = new Uint8Array(length * height);
+/** Resamples each row and transposes the result, so that two calls resize both axes. */
+function resampleRows({ data, height, width }: Plane, { length, first, count }: Axis, filter: Filter): Plane {
+  const result = new Uint8ClampedArray(count * height);
+  const [support, weightAt] = FILTERS[filter];
   const scale = width / length;
-  const radius = Math.max(1, scale);
-  for (let x = 0; x < length; x++) {
-    const center = (x + 0.5) * scale;
-    const from = Math.max(0, Math.trunc(center - radius + 0.5));
-    const to = Math.min(width, Math.trunc(center + radius + 0.5));
-    const triangle = new Float64Array(to - from).map((_, i) =>
-      Math.max(0, 1 - Math.abs((from + i - center + 0.5) / radius)),
-    );
-    const total = triangle.reduce((sum, weight) => sum + weight, 0);
-    const weights = Int32Array.from(triangle, (weight) => 0.5 + (weight / total) * 2 ** PRECISION);
+  const stretch = Math.max(1, scale);
+  const exact = new Float64Array(2 * Math.ceil(support * stretch) + 1);
+  const weights = new Int32Array(exact.length);
+  for (let x = 0; x < count; x++) {
+    const center = (first + x + 0.5) * scale;
+    const from = Math.max(0, Math.trunc(center - support * stretch + 0.5));
+    const taps = Math.min(width, Math.trunc(center + support * stretch + 0.5)) - from;
+    let total = 0;
+    for (let i = 0; i < taps; i++) {
+      const distance = Math.abs((from + i - center + 0.5) / stretch);
+      exact[i] = distance < support ? weightAt(distance) : 0;
+      total += exact[i]!;
+    }
+    for (let i = 0; i < taps; i++) weights[i] = (exact[i]! < 0 ? -0.5 : 0.5) + (exact[i]! / total) * 2 ** PRECISION;
     for (let y = 0; y < height; y++) {
       const start = y * width + from;
       let sum = 1 << (PRECISION - 1);
-      for (let i = 0; i < weights.length; i++) sum += data[start + i]! * weights[i]!;
-      result[x * height + y] = Math.min(255, sum >> PRECISION);
+      for (let i = 0; i < taps; i++) sum += data[start + i]! * weights[i]!;
+      result[x * height + y] = sum >> PRECISION;
     }
   }
-  return { data: result, height: length, width: height };
+  return { data: new Uint8Array(result.buffer), height: count, width: height };
 }

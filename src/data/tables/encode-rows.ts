@@ -123,9 +123,10 @@ const MAX_COLUMN_NOTICES = 8;
 export function readCategories(
   parts: readonly TablePart[],
   column: CategoryColumn,
+  isTarget = false,
 ): { readonly cells: readonly unknown[]; readonly indexes: Int32Array } {
   const cells = parts.flatMap((part) => requireColumn(part, column.name));
-  const indexOf = labelIndexer(column.values, column.exact);
+  const indexOf = labelIndexer(column.values, column.exact, isTarget);
   const indexes = Int32Array.from(cells, (cell) => {
     const index = indexOf(cell);
     return index === UNKNOWN && column.numbered && isMissingNumber(cell) ? MISSING : index;
@@ -133,7 +134,7 @@ export function readCategories(
   return { cells, indexes };
 }
 
-function unknownValue(
+export function unknownValue(
   parts: readonly TablePart[],
   column: CategoryColumn,
   cells: readonly unknown[],
@@ -167,7 +168,7 @@ export function encodeTargets(parts: readonly TablePart[], layout: TableLayout):
   };
   const [first] = layout.targets;
   if (first?.kind === 'category') {
-    const { cells, indexes } = readCategories(parts, first);
+    const { cells, indexes } = readCategories(parts, first, true);
     if (indexes.includes(UNKNOWN)) throw unknownValue(parts, first, cells, indexes.indexOf(UNKNOWN));
     const rows = all.filter((row) => indexes[row] !== MISSING);
     const targets = BigInt64Array.from(rows, (row) => BigInt(indexes[row]!));

@@ -112,7 +112,9 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
     throw unusable(
       files,
       `it has no column besides ${listed([...targetNames, ...ignored])}`,
-      'Add columns to learn from, or name them in data.columns.',
+      ignored.some((each) => each.includes('free text'))
+        ? 'To classify its text, name a pretrained model: --model answerdotai/ModernBERT-base. Otherwise add columns to learn from, or name them in data.columns.'
+        : 'Add columns to learn from, or name them in data.columns.',
     );
   const idLike = decisions.flatMap(({ reading, isIdLike }) => (isIdLike ? [reading.name] : []));
   // Store the day/month order, because later prediction inputs often have too few rows to infer it.
@@ -165,6 +167,22 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
       ...targets.flatMap(({ notices }) => notices),
     ],
   };
+}
+
+/** The layout of a table's targets alone, for a model that reads a text or an image. Throws like {@link inferLayout}. */
+export function inferTargets(
+  parts: readonly TablePart[],
+  { target, task, decimal, dateOrder }: Omit<TableRequest, 'heldOut'>,
+): Pick<InferredLayout, 'layout' | 'notices'> {
+  const { header, separator } = parts[0]!;
+  const format = { ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
+  const context = { parts, files: listed(parts.map(({ file }) => file)), format, keepsConstants: false };
+  const names = new Set(target.map((name) => header[columnFinder(header)(name)]!));
+  const decisions = [...names].map((name) => decideTarget(context, name, undefined, task, names.size));
+  const layout = { version: 2, format, features: [], targets: decisions.flatMap(({ columns }) => columns) } as const;
+  // The caller reports rare classes.
+  const notices = decisions.flatMap((each) => (each.labels === undefined ? each.notices : []));
+  return { layout, notices: [...spellingNotices(decisions), ...notices] };
 }
 
 /** Normalizes `data.columns` to a map. If it is a list of names, each name maps to an undefined type. */

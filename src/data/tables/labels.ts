@@ -62,12 +62,20 @@ const BOOLEANS = [
 export const MISSING = -1;
 export const UNKNOWN = -2;
 
-/** Returns a function from a cell to its index in `values`, {@link MISSING} or {@link UNKNOWN}. An exact match wins. */
-export function labelIndexer(values: readonly string[], exact = false): (cell: unknown) => number {
+const wordsKey = (label: string): string => labelKey(label).replace(/(?<=\p{L})[ _-]+(?=\p{L})/gu, '');
+
+/**
+ * Returns a function from a cell to its index in `values`, {@link MISSING} or {@link UNKNOWN}. An exact match wins.
+ * @param joinsWords also reads "non-smoker" as "non_smoker". Stored runs encode such a feature as unknown.
+ */
+export function labelIndexer(values: readonly string[], exact = false, joinsWords = false): (cell: unknown) => number {
   const known = new Map(values.map((value, i) => [value, i]));
   const byKey = new Map<string, number>();
   if (!exact)
     for (const [i, value] of values.entries()) byKey.set(labelKey(value), byKey.has(labelKey(value)) ? UNKNOWN : i);
+  const byWords = new Map<string, number>();
+  if (joinsWords && !exact)
+    for (const [i, value] of values.entries()) byWords.set(wordsKey(value), byWords.has(wordsKey(value)) ? UNKNOWN : i);
   const booleans = BOOLEANS.map((keys) => keys.map((key) => byKey.get(key)).find((index) => index !== undefined));
   // Classes 0 and 1 need not mean false and true.
   if (values.length === 2 && !booleans.includes(undefined) && !byKey.has('0') && !byKey.has('1'))
@@ -76,7 +84,8 @@ export function labelIndexer(values: readonly string[], exact = false): (cell: u
     const text = labelText(cell);
     let index = known.get(text);
     if (index === undefined) {
-      index = byKey.get(labelKey(text)) ?? (isMissingLabel(cell, exact) ? MISSING : UNKNOWN);
+      index =
+        byKey.get(labelKey(text)) ?? (isMissingLabel(cell, exact) ? MISSING : (byWords.get(wordsKey(text)) ?? UNKNOWN));
       known.set(text, index);
     }
     return index;

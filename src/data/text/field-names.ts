@@ -51,10 +51,12 @@ export const fieldsNamed = (columns: readonly string[]): RecordFields =>
 /** The column that holds a field, which may be nested. */
 export const columnOf = (name: string): string => name.split('.')[0]!;
 
+export const CLASSIFIED_TEXTS = [...TEXT, 'sentence', 'review', 'tweet', 'comment', 'content', 'message'];
+export const LABELS = ['label', 'labels', 'class', 'sentiment', 'intent'];
+
 /** Whether these are the fields of a text and its class. */
 export const isClassification = (fields: RecordFields): boolean =>
-  fields.has([...TEXT, 'sentence', 'sentence1', 'premise', 'review', 'tweet', 'comment', 'content', 'message']) &&
-  fields.has(['label', 'labels', 'class', 'sentiment', 'intent']);
+  fields.has([...CLASSIFIED_TEXTS, 'sentence1', 'premise']) && fields.has(LABELS);
 
 export const CLASSIFICATION_REMEDY =
   'To train a text classifier, use your own PyTorch loop (docs/guides/pytorch.md). To make a language model write the label, name the fields "prompt" and "completion".';

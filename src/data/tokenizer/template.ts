@@ -43,6 +43,34 @@ const PROCESSORS: Readonly<Record<string, (part: TokenizerComponent) => Template
     })),
 };
 
+/** A special token, or the first or second text, with its token type. */
+export type TemplateItem = { readonly type: number } & ({ readonly id: number } | { readonly text: 0 | 1 });
+
+/** The layout of a classifier's input. A tokenizer has at most one processor that adds tokens. */
+export function templateItemsOf(
+  part: TokenizerComponent | null | undefined,
+  form: 'single' | 'pair',
+): readonly TemplateItem[] {
+  const own =
+    part?.type === 'Sequence'
+      ? (part.processors as TokenizerComponent[]).find(({ type }) => type !== 'ByteLevel')
+      : part;
+  if (own?.type === 'TemplateProcessing')
+    return (own[form] as Readonly<Record<string, { id: string; type_id: number }>>[]).flatMap(
+      ({ Sequence: text, SpecialToken: token }): TemplateItem[] =>
+        text !== undefined
+          ? [{ text: text.id === 'A' ? 0 : 1, type: text.type_id }]
+          : Object(own.special_tokens)[token!.id].ids.map((id: unknown) => ({ id: idOf(id), type: token!.type_id })),
+    );
+  const { before, after } = templateOf(own);
+  const tokens = (ids: readonly number[], type: number): TemplateItem[] => ids.map((id) => ({ id, type }));
+  const first: TemplateItem[] = [...tokens(before, 0), { text: 0, type: 0 }, ...tokens(after, 0)];
+  if (form === 'single') return first;
+  return own?.type === 'RobertaProcessing'
+    ? [...first, ...tokens(after, 0), { text: 1, type: 0 }, ...tokens(after, 0)]
+    : [...first, { text: 1, type: 1 }, ...tokens(after, 1)];
+}
+
 function idOf(id: unknown): number {
   if (!isTokenId(id)) throw new TypeError(`its post-processor adds the id ${JSON.stringify(id)}`);
   return id;

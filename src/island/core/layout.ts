@@ -1,3 +1,4 @@
+import type { ClassifierConfig } from '../../ml/models/classifier.ts';
 import { objectReader } from '../../ml/models/config-reader.ts';
 import { positionsOf } from '../../ml/models/family.ts';
 import { llamaHiddenWidth } from '../../ml/models/llama.ts';
@@ -37,9 +38,21 @@ export type DataSizes =
 
 /** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export function modelOf(job: Job, data: DataSizes): ModelConfig {
+  if (job.model.classifier !== undefined) return classifierOf(job, data.kind === 'examples' ? data.shape : []);
   const model = data.kind === 'text' ? languageModelOf(job, data.vocabularySize) : exampleModelOf(job, data);
   checkModel(model);
   return model;
+}
+
+/** @param shape of an example, for a caller that computes the model */
+export function classifierOf({ model }: Pick<Job, 'model'>, shape: readonly number[] = []): ClassifierConfig {
+  const { classifier, config = {}, task, lora, headOnly = false } = model;
+  return {
+    ...classifier!,
+    ...{ architecture: 'classifier', config, shape, headOnly, outputs: classifier!.labels.length },
+    task: task === undefined || task === 'auto' ? 'classification' : task,
+    ...(lora && { lora: { rank: lora.rank, alpha: lora.alpha, targets: [lora.targets ?? []].flat() } }),
+  };
 }
 
 function languageModelOf({ model, context }: Job, vocabularySize: number): LanguageConfig {

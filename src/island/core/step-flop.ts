@@ -1,5 +1,5 @@
 /** The floating-point operations of one training step. They size tenants' runs and rate the speed of machines. */
-import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { isClassifier, isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { trainable } from '../../ml/tensor/parameters.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import { activeParameters } from './model-cost.ts';
@@ -8,6 +8,7 @@ export type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' 
 
 /** Forward FLOPs per token or example: two per weight use, plus attention (PaLM, arXiv 2204.02311, appendix B). */
 export function forwardFlop(model: ModelConfig): number {
+  if (isClassifier(model)) return model.flop;
   const weights = 2 * activeParameters(model);
   if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
   if (model.architecture !== 'cnn') return weights;
@@ -28,7 +29,9 @@ export function flopPerStep(training: Training): number {
   const specs = parametersOf(model);
   const trained = trainable(specs);
   // The backward pass costs twice the forward pass, less the gradients of frozen weights.
-  const frozen = 2 * (activeParameters(model, specs) - activeParameters(model, trained));
+  const frozen = isClassifier(model)
+    ? model.flop * (model.headOnly ? 2 : Number(model.lora !== undefined))
+    : 2 * (activeParameters(model, specs) - activeParameters(model, trained));
   const passes = ((recompute === true ? 4 : 3) * forwardFlop(model) - frozen) * positionsPerStep(training);
   if (optimizer.kind !== 'muon') return passes;
   // A Newton–Schulz iteration on an n × k matrix (n ≤ k) has two products of 2n²k operations and one of 2n³.

@@ -1,6 +1,6 @@
 import type { Batch } from '../../data/batches.ts';
-import { predictBatches } from '../../ml/inference/predict-batches.ts';
-import { isLanguage } from '../../ml/models/model.ts';
+import { outputsOfBatches, predictBatches } from '../../ml/inference/predict-batches.ts';
+import { isClassifier, isLanguage } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Evaluation, StepResult, TrainerState } from '../../ml/training/trainer.ts';
@@ -338,12 +338,14 @@ export class LocalTrainer implements IslandTrainer {
     const { trainer, data, model, assignment } = this.#ready();
     // The site decides this itself, whatever the host asks for.
     if (isLanguage(model) || !sendsMetrics(assignment.job)) return null;
-    // A PyTorch island may lack ONNX Runtime. It still trains and validates.
-    const runtime = await this.#platform.runtime('cpu', assignment.threads).catch(() => undefined);
-    if (runtime === undefined) return null;
     const all = async function* (): AsyncGenerator<Batch> {
       for (let i = 0; i < data.heldOut.length; i++) yield (await data.heldOut.at(i))!;
     };
+    if (isClassifier(model))
+      return reportOf(await outputsOfBatches(model, all(), (inputs) => trainer.predict!(inputs, model.shape)));
+    // A PyTorch island may lack ONNX Runtime. It still trains and validates.
+    const runtime = await this.#platform.runtime('cpu', assignment.threads).catch(() => undefined);
+    if (runtime === undefined) return null;
     return reportOf(await predictBatches(model, await trainer.measured(), all(), runtime, assignment.threads));
   }
 

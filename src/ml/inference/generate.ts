@@ -16,6 +16,7 @@ import {
   type Tensor,
 } from '../engine/session.ts';
 import { forwardPass, type PassMode } from '../models/forward-pass.ts';
+import type { ModelConfig } from '../models/model.ts';
 import { keyValueWidth, type LanguageConfig, loraOf, outputsOf, parametersOf, withContext } from '../models/model.ts';
 import { declareParameters, isQuantized, type Quantization, quantizedFeeds } from '../models/quantization.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
@@ -71,7 +72,7 @@ export function decodeGraph(model: LanguageConfig, quantization: Quantization = 
 }
 
 /** Generation trains nothing, so a model without adapters counts as a frozen base. */
-export const specsOf = (model: LanguageConfig): readonly ParameterSpec[] =>
+export const specsOf = (model: ModelConfig): readonly ParameterSpec[] =>
   parametersOf(model).map((spec) => (loraOf(model) === undefined ? { ...spec, frozen: true } : spec));
 
 function weightFeeds(specs: readonly ParameterSpec[], parameters: ParameterArrays, quantization: Quantization): Feeds {

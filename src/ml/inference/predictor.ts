@@ -8,9 +8,18 @@ const MAX_BATCH = 256;
 /** Maximum input values per batch. A CNN's activations are many times larger. */
 const MAX_BATCH_VALUES = 2 ** 18;
 
-/** Inference for table and image models, with the same graph that `export --format onnx` writes. */
-export class Predictor {
+/** Computes a model's logits or outputs for examples that are encoded as in training. */
+export interface ExamplePredictor {
   /** Examples per forward pass. */
+  readonly batch: number;
+  readonly inputSize: number;
+  /** @param inputs [count, inputSize] */
+  run(inputs: Float32Array | Float64Array): Promise<Float32Array[]>;
+  release(): Promise<void>;
+}
+
+/** Inference for table and image models, with the same graph that `export --format onnx` writes. */
+export class Predictor implements ExamplePredictor {
   readonly batch: number;
   readonly inputSize: number;
   readonly #model: ExampleConfig;
@@ -69,3 +78,5 @@ export function softmax(logits: Float32Array): number[] {
   const sum = weights.reduce((a, b) => a + b);
   return weights.map((weight) => weight / sum);
 }
+
+export const sigmoid = (logits: Float32Array): number[] => Array.from(logits, (logit) => 1 / (1 + Math.exp(-logit)));

@@ -12,7 +12,7 @@ import { peftViewOf } from './flipped-experts.ts';
 import { type LoraConfig, loraName, loraTargets, moduleNameOf, moduleOf } from './lora.ts';
 import { type LowRankUpdate, rankOf, stackUpdates } from './low-rank.ts';
 import { withFloatUpdate, withRoundedUpdate } from './merge-half.ts';
-import { isLanguage, type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from './model.ts';
+import { type LanguageConfig, loraOf, type ModelConfig, needsPyTorch, parametersOf } from './model.ts';
 import type { Origin } from './origin.ts';
 import { isWrapper } from './text-config.ts';
 import { mergedTable } from './token-rows.ts';
@@ -171,7 +171,7 @@ function changesOf(model: LanguageConfig, parameters: ParameterArrays, { adapter
   return { updates, ofExperts, whole, tokenIds, tables };
 }
 
-const baseSpecsOf = (model: LanguageConfig): readonly ParameterSpec[] =>
+const baseSpecsOf = (model: ModelConfig): readonly ParameterSpec[] =>
   parametersOf(model).filter(({ name }) => !/\.lora_(A|B|tokens)\./.test(name));
 
 function updateOf(
@@ -252,8 +252,8 @@ function readLora(file: string): LoraConfig {
  * @param keepsHalf round each sum to the 16-bit type of its base matrix, as PEFT does; otherwise sums are float32
  */
 export function mergeAdapters(model: ModelConfig, parameters: ParameterArrays, keepsHalf = false): ParameterArrays {
-  if (!isLanguage(model) || model.lora === undefined) return parameters;
-  const { lora } = model;
+  const lora = loraOf(model);
+  if (lora === undefined) return parameters;
   const add = keepsHalf ? withRoundedUpdate : withFloatUpdate;
   const specs = baseSpecsOf(model);
   const stacks = expertStacksOf(specs);

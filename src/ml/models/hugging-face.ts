@@ -5,13 +5,14 @@ import { countParameters, elementsOf, type ParameterArrays, type ParameterSpec }
 import { FLOAT_TYPES } from '../tensor/safetensors.ts';
 import { inStoredPrecision, LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { hasOwnHead, readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
+import { underStoredNames } from './classifier-files.ts';
 import { readConfig } from './config-file.ts';
 import { type ConfigReader, unusableModel } from './config-reader.ts';
 import { dequantizationNotices, dequantized } from './dequantize.ts';
 import {
   huggingFaceConfigOf,
+  isClassifier,
   isLanguage,
-  type LanguageConfig,
   loraOf,
   type ModelConfig,
   needsPyTorch,
@@ -77,11 +78,13 @@ export function* savingWeights(
   const dtype = dtypeOf(saved, tensors);
   if (needsPyTorch(model) && origin.layout !== undefined) {
     writeFileAtomic(path.join(folder, 'config.json'), storedConfig(origin.layout, model, dtype));
-    for (const [name, bytes] of origin.companions ?? []) writeFileAtomic(path.join(folder, name), bytes);
+  } else if (origin.classifierConfig !== undefined) {
+    writeFileAtomic(path.join(folder, 'config.json'), json({ ...origin.classifierConfig, dtype }));
   } else {
     const type = dtype === 'float32' ? {} : { torch_dtype: dtype };
     writeFileAtomic(path.join(folder, 'config.json'), json({ ...huggingFaceConfigOf(model, tokenIds), ...type }));
   }
+  for (const [name, bytes] of origin.companions ?? []) writeFileAtomic(path.join(folder, name), bytes);
   yield* writingShards(folder, tensors, shardBytes);
 }
 
@@ -97,7 +100,8 @@ export function savedTensors({ model, parameters, origin = originOf(parameters) 
   if (needsPyTorch(model) && origin.layout !== undefined) return storedTensors(origin.layout, model, parameters);
   const inSavedType = keepsHalf(model) ? inStoredPrecision : (source: TensorSource) => source;
   const specs = parametersOf(withoutLora(model));
-  return new Map(specs.map(({ name, shape }) => [name, inSavedType(sourceOf(parameters, name, shape))]));
+  const tensors = new Map(specs.map(({ name, shape }) => [name, inSavedType(sourceOf(parameters, name, shape))]));
+  return isClassifier(model) ? underStoredNames(model, tensors, origin) : tensors;
 }
 
 /** The type in which `transformers` should load the model: that of most of its weights. */
@@ -219,7 +223,7 @@ const summary = (list: readonly string[]): string =>
   list.slice(0, 12).join('; ') + (list.length > 12 ? `; and ${list.length - 12} more` : '');
 
 export function withoutLora(model: ModelConfig): ModelConfig {
-  if (!isLanguage(model) || loraOf(model) === undefined) return model;
+  if (!('lora' in model) || loraOf(model) === undefined) return model;
   const { lora: _, ...base } = model;
-  return base as LanguageConfig;
+  return base;
 }

@@ -1,5 +1,6 @@
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
+import { joinArrays } from '../tensor/tensor-source.ts';
 import type { ExampleFamily } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 
@@ -75,13 +76,19 @@ export const mlp: ExampleFamily<MlpConfig> = {
  * layer, so that it predicts in the original units: y = d · (W h + b) + m = (d W) h + (d b + m).
  */
 export function inOriginalUnits(
-  { hidden, outputs }: MlpConfig,
+  model: MlpConfig | { readonly outputLayer: string },
   parameters: ParameterArrays,
   { mean, deviation }: { readonly mean: readonly number[]; readonly deviation: readonly number[] },
 ): ParameterArrays {
-  const last = 2 * hidden.length;
-  const width = hidden.at(-1)!;
-  const weight = parameters.get(`${last}.weight`)!.map((w, i) => w * deviation[Math.floor(i / width)]!);
-  const bias = parameters.get(`${last}.bias`)!.map((b, i) => b * deviation[i % outputs]! + mean[i % outputs]!);
-  return new Map([...parameters, [`${last}.weight`, weight], [`${last}.bias`, bias]]);
+  const last = 'outputLayer' in model ? model.outputLayer : headOf(model);
+  const [weight, bias] = [parameters.get(`${last}.weight`)!, parameters.get(`${last}.bias`)];
+  const width = weight.length / mean.length;
+  const scaled = new Map([[`${last}.weight`, weight.map((w, i) => w * deviation[Math.floor(i / width)]!)]]);
+  // A layer without a bias has a mean of zero.
+  if (bias !== undefined)
+    scaled.set(
+      `${last}.bias`,
+      bias.map((b, i) => b * deviation[i]! + mean[i]!),
+    );
+  return joinArrays(parameters, scaled);
 }

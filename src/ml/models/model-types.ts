@@ -76,3 +76,9 @@ export const WRAPPERS: ReadonlyMap<string, Wrapper> = new Map(Object.entries(lib
 
 /** Encoders and encoder-decoders, of which the library can also build a causal variant. */
 export const ENCODER_TYPES: ReadonlySet<string> = new Set(library.encoders);
+
+/** The types that the library builds with a classification head, by what they read. */
+export const CLASSIFIER_TYPES: Readonly<Record<'text' | 'images', ReadonlySet<string>>> = {
+  text: new Set(library.textClassifiers),
+  images: new Set(library.imageClassifiers),
+};

@@ -1,5 +1,7 @@
+import type { PredictionTask } from '../../data/examples.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
+import { type ClassifierConfig, classifier, classifierTitle } from './classifier.ts';
 import { type ConfigReader, objectReader, UnsupportedSetting } from './config-reader.ts';
 import { quantizationOf } from './dequantize.ts';
 import { FAMILIES } from './families.ts';
@@ -17,21 +19,23 @@ import {
   typeTitleOf,
 } from './transformers.ts';
 
-/** The functions of this file dispatch to a config's family in `families.ts`, or to `transformers.ts`. */
+/** The functions of this file dispatch to a config's family in `families.ts`, `transformers.ts` or `classifier.ts`. */
 
-type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES] | typeof transformers;
+type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES] | typeof transformers | typeof classifier;
 export type LanguageConfig = AnyFamily extends infer F ? (F extends LanguageFamily<infer C> ? C : never) : never;
-/** Configs of models for tables and images. */
+/** Configs of models for tables, images and labelled texts. */
 export type ExampleConfig = AnyFamily extends infer F ? (F extends ExampleFamily<infer C> ? C : never) : never;
 export type ModelConfig = LanguageConfig | ExampleConfig;
 
 type MergedFamily = Omit<LanguageFamily<LanguageConfig>, 'kind'> &
   Omit<ExampleFamily<ModelConfig>, 'kind'> & { readonly kind: 'language' | 'examples' };
+const ALL_FAMILIES = { ...FAMILIES, transformers, classifier } as const;
 /** The cast is safe because a config only reaches the family that its `architecture` names. */
-const familyOf = ({ architecture }: ModelConfig): MergedFamily =>
-  (architecture === 'transformers' ? transformers : FAMILIES[architecture]) as unknown as MergedFamily;
+const familyOf = ({ architecture }: ModelConfig): MergedFamily => ALL_FAMILIES[architecture] as unknown as MergedFamily;
 
-/** Whether only the PyTorch engine can compute the model. */
+export const isClassifier = (config: ModelConfig): config is ClassifierConfig => config.architecture === 'classifier';
+
+/** Whether only the PyTorch engine can compute this language model. */
 export const needsPyTorch = (config: ModelConfig): config is TransformersConfig =>
   config.architecture === 'transformers';
 
@@ -39,9 +43,13 @@ export const isLanguage = (config: ModelConfig): config is LanguageConfig => fam
 
 /** Display name, as in "a Llama language model". */
 export const titleOf = (config: ModelConfig): string =>
-  needsPyTorch(config) ? `${typeTitleOf(config)} ${transformers.title}` : familyOf(config).title;
+  needsPyTorch(config)
+    ? `${typeTitleOf(config)} ${transformers.title}`
+    : isClassifier(config)
+      ? classifierTitle(config)
+      : familyOf(config).title;
 
-export const loraOf = (config: ModelConfig): LoraConfig | undefined => (isLanguage(config) ? config.lora : undefined);
+export const loraOf = (config: ModelConfig): LoraConfig | undefined => ('lora' in config ? config.lora : undefined);
 
 /** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export const checkModel = (config: ModelConfig): void => familyOf(config).check(config as never);
@@ -49,7 +57,8 @@ export const checkModel = (config: ModelConfig): void => familyOf(config).check(
 /** All parameters in model order. With LoRA: the frozen base, then the adapters. */
 export function parametersOf(config: ModelConfig): readonly ParameterSpec[] {
   const base = familyOf(config).parameters(config as never);
-  const lora = loraOf(config);
+  // A classifier adapts only its backbone.
+  const lora = isLanguage(config) ? config.lora : undefined;
   return lora === undefined ? base : withLora(base, lora);
 }
 
@@ -66,8 +75,9 @@ export function headOf(config: ExampleConfig): readonly ParameterSpec[] {
   return parametersOf(config).filter(({ name }) => name.startsWith(`${head}.`));
 }
 
-export const isRegression = (config: ModelConfig): boolean =>
-  config.architecture === 'mlp' && config.task === 'regression';
+export const taskOfModel = (config: ModelConfig): PredictionTask => ('task' in config ? config.task : 'classification');
+
+export const isRegression = (config: ModelConfig): boolean => taskOfModel(config) === 'regression';
 
 export const keyValueWidth = (config: LanguageConfig): number => familyOf(config).keyValueWidth(config);
 

@@ -9,6 +9,10 @@ export interface Origin {
   readonly layout?: CheckpointLayout;
   /** Processor and SentencePiece files, by name. */
   readonly companions?: ReadonlyMap<string, Uint8Array>;
+  /** The config.json of a classifier, with its labels. */
+  readonly classifierConfig?: Readonly<Record<string, unknown>>;
+  /** A classifier's integer tensors, which are saved again unchanged. */
+  readonly constants?: ReadonlyMap<string, TensorSource>;
   /** Only if PEFT adapters are merged into the weights. */
   readonly adapters?: {
     /** Hub name or absolute folder of the model below all adapters. */

@@ -1,6 +1,13 @@
 import { type ConfigReader, unusableModel } from './config-reader.ts';
 import { quantizationOf } from './dequantize.ts';
-import { ENCODER_TYPES, MODEL_TYPES, type ModelType, TRANSFORMERS_VERSION, WRAPPERS } from './model-types.ts';
+import {
+  CLASSIFIER_TYPES,
+  ENCODER_TYPES,
+  MODEL_TYPES,
+  type ModelType,
+  TRANSFORMERS_VERSION,
+  WRAPPERS,
+} from './model-types.ts';
 
 /** Extracts from a `config.json` the config from which islands build the text model. */
 
@@ -22,6 +29,8 @@ export const autoClassOf = ({ model_type: type }: JsonObject): string =>
   WRAPPERS.get(String(type))?.autoClass ?? 'AutoModelForCausalLM';
 
 const OWN_LOOP = 'Train it in your own PyTorch loop, with model.architecture external: see docs/guides/pytorch.md.';
+const NEEDS_LABELS =
+  'To fine-tune it as a classifier, name a table of texts and labels, or class folders in data.images: see docs/guides/classifiers.md. For other tasks, see docs/guides/pytorch.md.';
 const OTHER_HEAD = /For(\w+Classification|MaskedLM|QuestionAnswering|MultipleChoice)$|RewardModel$/;
 const ENCODER = /bert|electra|mpnet|^m?t5$|bart/;
 
@@ -30,6 +39,7 @@ const isEncoder = (type: string): boolean => ENCODER_TYPES.has(type) || (!MODEL_
 /** @throws HelioError HELIO-3001 for encoders and classifiers */
 export function requireCausalModel({ file, json, modelType }: ConfigReader): void {
   const head = [json.architectures].flat().find((name) => OTHER_HEAD.test(String(name)));
+  const readsImages = !MODEL_TYPES.has(modelType) && !WRAPPERS.has(modelType) && CLASSIFIER_TYPES.images.has(modelType);
   const flag = ['is_encoder_decoder', 'add_cross_attention', 'use_bidirectional_attention'].find(
     (key) => json[key] === true || json[key] === 'all',
   );
@@ -40,12 +50,12 @@ export function requireCausalModel({ file, json, modelType }: ConfigReader): voi
         ? `${flag} is ${JSON.stringify(json[flag])}`
         : json.is_causal === false
           ? 'is_causal is false'
-          : isEncoder(modelType) && `model_type is "${modelType}"`;
+          : (isEncoder(modelType) || readsImages) && `model_type is "${modelType}"`;
   if (evidence !== false)
     throw unusableModel(
       file,
       `${evidence}, but a base must be a causal language model, not an encoder, encoder-decoder or classifier`,
-      OWN_LOOP,
+      json.is_encoder_decoder === true ? OWN_LOOP : NEEDS_LABELS,
     );
 }
 

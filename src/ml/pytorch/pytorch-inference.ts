@@ -4,14 +4,15 @@ import { specsOf } from '../inference/generate.ts';
 import type { InferenceEngine } from '../inference/inference-engine.ts';
 import { draw, type SamplingOptions } from '../inference/sampling.ts';
 import { inputLength } from '../inference/sequence-trees.ts';
-import { huggingFaceConfigOf, type LanguageConfig, needsPyTorch } from '../models/model.ts';
+import type { ClassifierConfig } from '../models/classifier.ts';
+import { huggingFaceConfigOf, isClassifier, type LanguageConfig, needsPyTorch } from '../models/model.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { layOutSafetensors } from '../tensor/safetensors-layout.ts';
 import { inStoredPrecision, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { EngineChannel } from './engine-channel.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
-import { sendTensors } from './tensor-transfer.ts';
+import { requestOutputs, sendTensors } from './tensor-transfer.ts';
 
 /** How the weights can be held, most precise first. */
 const STORAGES = ['stored', 'bfloat16', 'int8', 'nf4'] as const;
@@ -25,7 +26,7 @@ export interface InferencePlacement {
 }
 
 export interface PyTorchInferenceOptions {
-  readonly model: LanguageConfig;
+  readonly model: LanguageConfig | ClassifierConfig;
   readonly parameters: ParameterArrays;
   readonly threads: number;
   /** Decode in float32 also on a GPU. Likelihoods are always computed in float32. */
@@ -74,12 +75,17 @@ export class PyTorchInference implements InferenceEngine {
     const channel = replaced === undefined ? new EngineChannel({ ...choice, gpus: 1 }) : replaced.#channel;
     try {
       const tensors = needsPyTorch(model) ? model.tensors : undefined;
+      const head = isClassifier(model) && {
+        task: model.task,
+        classifier: { input: model.input, labels: model.labels },
+      };
+      const context = isClassifier(model) ? 0 : model.contextLength;
       const { header } = await channel.request({
         op: 'create',
         infers: true,
         job: {
-          model: { architecture: model.architecture, config: huggingFaceConfigOf(model), tensors, lora },
-          context: model.contextLength,
+          model: { architecture: model.architecture, config: huggingFaceConfigOf(model), tensors, lora, ...head },
+          context,
           inner: { recompute: false },
         },
         tensors: Object.fromEntries(specs.map(({ name, shape }) => [name, shape])),
@@ -98,7 +104,7 @@ export class PyTorchInference implements InferenceEngine {
         reply = await channel.request({}, file.subarray(...(reply.header.read as [number, number])));
       }
       await sendTensors(channel, { op: 'write' }, sources(trainable(specs)));
-      return new PyTorchInference(channel, model.contextLength, placement);
+      return new PyTorchInference(channel, context, placement);
     } catch (error) {
       await channel.close();
       throw forInference(error);
@@ -136,6 +142,11 @@ export class PyTorchInference implements InferenceEngine {
       begins = window.push(next) > this.#contextLength;
       if (begins) window = window.slice(-Math.max(1, Math.floor(this.#contextLength / 2)));
     }
+  }
+
+  /** A classifier's outputs for inputs [examples, …shape]. */
+  predict(inputs: Float32Array, shape: readonly number[]): Promise<Float32Array[]> {
+    return requestOutputs(this.#channel, inputs, shape).catch((error: unknown) => Promise.reject(forInference(error)));
   }
 
   release(): Promise<void> {

@@ -5,14 +5,21 @@ import { elementsOf, type ParameterArrays, trainable } from '../tensor/parameter
 import { LazyArrays, type TensorSource } from '../tensor/tensor-source.ts';
 import { momentName, momentsOf, ruleOf } from '../training/optimizer.ts';
 import { StepInterrupted } from '../training/step-interrupted.ts';
-import type { Evaluation, KeptParameters, StepResult, TrainerOptions, TrainerState } from '../training/trainer.ts';
+import type {
+  Evaluation,
+  KeptParameters,
+  NoisyGradients,
+  StepResult,
+  TrainerOptions,
+  TrainerState,
+} from '../training/trainer.ts';
 import type { HostBuffers, TrainingEngine } from '../training/training-engine.ts';
 import { EngineChannel } from './engine-channel.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
 import { hostBuffersOf } from './host-buffers.ts';
 import { newWeightsBuffer, readStepRecord } from './recorded-step.ts';
-import { requestsOf, sendTensors, sourcesIn } from './tensor-transfer.ts';
+import { requestOutputs, requestsOf, sendTensors, sourcesIn } from './tensor-transfer.ts';
 
 export interface PyTorchTrainerOptions
   extends Pick<TrainerOptions, 'model' | 'optimizer' | 'threads' | 'seed' | 'recording'> {
@@ -20,6 +27,8 @@ export interface PyTorchTrainerOptions
   readonly job: object;
   /** The tokenizer's vocabulary size, or the shape of an example and the number of outputs. */
   readonly data: { readonly vocabulary: number } | { readonly example: readonly number[]; readonly outputs: number };
+  /** Enables DP-SGD, for a pretrained classifier. */
+  readonly privacy?: TrainerOptions['privacy'] | undefined;
   /** Safetensors file with the frozen weights, if the model has any. */
   readonly baseFile?: string | undefined;
   /** Forbids Python to choose a lower precision than the run's. */
@@ -49,7 +58,8 @@ export interface PyTorchFacts {
 export class PyTorchTrainer implements TrainingEngine {
   readonly facts: PyTorchFacts;
   readonly buffers: HostBuffers;
-  readonly queuesSteps = true;
+  readonly queuesSteps: boolean;
+  readonly #privacy: TrainerOptions['privacy'];
   readonly #channel: EngineChannel;
   readonly #recording: TrainerOptions['recording'];
   readonly #parameters: ReadonlyMap<string, readonly number[]>;
@@ -69,6 +79,8 @@ export class PyTorchTrainer implements TrainingEngine {
     this.facts = facts;
     this.#channel = channel;
     this.#recording = options.recording;
+    this.#privacy = options.privacy;
+    this.queuesSteps = options.privacy === undefined;
     this.#seed = options.seed ?? 0;
     ({ parameters: this.#parameters, moments: this.#moments } = stateShapesOf(options));
     const shapes = new Map([...this.#parameters, ...this.#moments]);
@@ -137,6 +149,7 @@ export class PyTorchTrainer implements TrainingEngine {
   }
 
   step(...batches: readonly Batch[]): Promise<StepResult> {
+    if (this.#privacy !== undefined) return this.#serialized(() => this.#noisyStep(batches, this.#privacy!));
     const scheduleLead = this.#scheduleLead;
     const result = this.#beforeSteps.then(async () => {
       if (this.#moved.size < this.#parameters.size) for (const name of this.#parameters.keys()) this.#moved.add(name);
@@ -162,6 +175,43 @@ export class PyTorchTrainer implements TrainingEngine {
     // Python answers steps in order.
     this.#tail = result.catch(() => {});
     return result;
+  }
+
+  /** Python clips each example's gradient, and the noise is added here. As in `Trainer`, the loss is not reported. */
+  async #noisyStep(batches: readonly Batch[], { clip, expected, addNoise }: NoisyGradients): Promise<StepResult> {
+    const step = this.#step;
+    let gradient = new Float32Array(
+      [...this.#parameters.keys()].reduce((sum, name) => sum + this.#elementsOf(name), 0),
+    );
+    if (batches.length > 0) {
+      const { header, payload } = await this.#withBatches(
+        { op: 'clipped_gradient', step, seed: this.#seed, clip },
+        batches,
+      );
+      if (header.interrupted === true) throw new StepInterrupted();
+      gradient = new Float32Array(payload.buffer);
+    }
+    addNoise(gradient);
+    let squares = 0;
+    for (let i = 0; i < gradient.length; i++) {
+      gradient[i]! /= expected;
+      squares += gradient[i]! ** 2;
+    }
+    for (const name of this.#parameters.keys()) this.#moved.add(name);
+    await this.#channel.request(
+      { op: 'apply_gradient', step, scheduleLead: this.#scheduleLead },
+      new Uint8Array(gradient.buffer),
+    );
+    this.#step++;
+    return { loss: 0, gradNorm: Math.sqrt(squares), tokens: expected, skipped: false };
+  }
+
+  /** A classifier's outputs with the global parameters, for inputs [examples, …shape]. */
+  predict(inputs: Float32Array, shape: readonly number[]): Promise<Float32Array[]> {
+    return this.#serialized(() => {
+      const differing = new Map([...this.#global].filter(([name]) => this.#moved.has(name)));
+      return this.#with(differing, () => requestOutputs(this.#channel, inputs, shape));
+    });
   }
 
   interrupt(): void {

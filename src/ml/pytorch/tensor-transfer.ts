@@ -74,3 +74,20 @@ export function* requestsOf(
     }
   if (pieces.length > 0) yield pieces;
 }
+
+/** A classifier's outputs for each example of `inputs` [examples, …shape]. */
+export async function requestOutputs(
+  channel: Pick<EngineChannel, 'request'>,
+  inputs: Float32Array,
+  shape: readonly number[],
+): Promise<Float32Array[]> {
+  const count = inputs.length / elementsOf({ shape });
+  if (count === 0) return [];
+  const { payload } = await channel.request(
+    { op: 'predict', shape: [count, ...shape] },
+    new Uint8Array(inputs.slice().buffer),
+  );
+  const outputs = new Float32Array(payload.buffer);
+  const width = outputs.length / count;
+  return Array.from({ length: count }, (_, row) => outputs.subarray(row * width, (row + 1) * width));
+}

@@ -27,6 +27,8 @@ export type TrainingEngine = Pick<
 > & {
   readonly setScheduleLead?: Trainer['setScheduleLead'];
   readonly interrupt?: Trainer['interrupt'];
+  /** The outputs of a model that only this engine computes, with the global parameters. */
+  readonly predict?: (inputs: Float32Array, shape: readonly number[]) => Promise<Float32Array[]>;
   /** Set if the engine can exchange tensors with the island during a step. */
   readonly buffers?: HostBuffers | undefined;
   /** Set if a step may be requested while the previous one runs, so that the device does not wait between them. */

@@ -14,7 +14,26 @@ const tableSchema = z.strictObject({
         .transform((column) => [column]),
       z.array(z.string().min(1)).min(1).max(1_000),
     ])
-    .describe('The column to predict, or several for a regression.'),
+    .describe('The column to predict. Several for a regression, or with model.base for several labels per row.'),
+  text: z
+    .union([
+      z
+        .string()
+        .min(1)
+        .transform((column) => [column]),
+      z.array(z.string().min(1)).min(1).max(2),
+    ])
+    .optional()
+    .describe(
+      'With a text model as model.base: the column that it reads, or two for pairs. Default: a column with a usual name, such as text, or else the longest sentences.',
+    ),
+  image: z
+    .string()
+    .min(1)
+    .optional()
+    .describe(
+      "With an image model as model.base: the column with the paths of the images, relative to the table's folder. Default: the first column with such paths.",
+    ),
   validation: paths
     .optional()
     .describe(

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { aliasesOf } from '../../util/aliases.ts';
+import { classifierSchema, PREDICTION_TASKS } from './classifier.ts';
 import { count, positive } from './numbers.ts';
 
 /** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
@@ -22,9 +23,22 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
     'base',
     'lora',
     'quantization',
+    'task',
+    'headOnly',
   ],
   gpt2: ['layers', 'width', 'heads', 'base', 'lora', 'quantization'],
-  base: ['base', 'lora', 'quantization', 'config', 'tensors', 'published', 'baseSha256'],
+  base: [
+    'base',
+    'lora',
+    'quantization',
+    'config',
+    'tensors',
+    'published',
+    'baseSha256',
+    'task',
+    'headOnly',
+    'classifier',
+  ],
   mlp: ['hidden', 'task', 'personal'],
   cnn: ['stages', 'personal'],
   external: ['weights', 'unit', 'tokensPerStep'],
@@ -127,10 +141,10 @@ export const modelSchema = z
       .optional()
       .describe('mlp: widths of the hidden layers. Default: [128].'),
     task: z
-      .enum(['classification', 'regression', 'auto'])
+      .enum([...PREDICTION_TASKS, 'auto'])
       .optional()
       .describe(
-        'mlp: prediction task. auto chooses regression if the target has fractions or more than ten distinct numbers; it is the default if architecture is omitted. Otherwise, by default, up to 256 distinct integers are treated as classes.',
+        'Prediction task of an mlp, or of a classifier on `base`. auto chooses regression if the target has fractions or more than ten distinct numbers; it is the default if architecture is omitted. Otherwise, by default, up to 256 distinct integers are treated as classes. multi-label needs `base`; auto then chooses it for lists, and for several columns of 0 and 1.',
       ),
     stages: z
       .array(count(4_096))
@@ -152,6 +166,12 @@ export const modelSchema = z
         'Pretrained model to fine-tune: a Hugging Face Hub model (OWNER/NAME), a folder in that layout, a PEFT adapter, or a run. Its dimensions and tokenizer are used.',
       ),
     lora: loraSchema.optional().describe('Train low-rank adapters (LoRA) and keep the base model frozen.'),
+    headOnly: z
+      .boolean()
+      .optional()
+      .describe(
+        'A classifier on `base`: train only its head, and keep the backbone frozen. Default: true with differential privacy and default LoRA settings.',
+      ),
     quantization: z
       .enum(['int8', 'nf4', 'none'])
       .optional()
@@ -184,6 +204,7 @@ export const modelSchema = z
       .refine((tensors) => JSON.stringify(tensors).length <= MAX_CONFIG_CHARS, 'is too long')
       .optional()
       .describe('The tensor shapes of a base model that needs the PyTorch engine. Filled in automatically.'),
+    classifier: classifierSchema.optional().describe('A pretrained classifier. Filled in automatically.'),
     published: z
       .strictObject({
         format: z.enum(['mxfp4', 'fp8', 'nf4', 'fp4']).describe('The format of the quantized weights.'),
@@ -218,6 +239,12 @@ export const modelSchema = z
         path: ['architecture'],
         message: 'needs model.base, which defines the architecture',
       });
+    const headKey =
+      model.task === 'multi-label' || (model.architecture === 'llama' && model.task !== undefined)
+        ? 'task'
+        : model.architecture === 'llama' && model.headOnly !== undefined && 'headOnly';
+    if (headKey !== false && model.base === undefined)
+      context.addIssue({ code: 'custom', path: [headKey], message: 'needs model.base, the model that gets a head' });
     if (model.config !== undefined && model.base === undefined)
       context.addIssue({ code: 'custom', path: ['config'], message: 'needs model.base, the model that it describes' });
     if (model.lora !== undefined && model.base === undefined)

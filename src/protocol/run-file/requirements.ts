@@ -23,6 +23,12 @@ export const REQUIREMENTS: readonly Requirement[] = [
     isUsedBy: ({ model }) => model.tensors !== undefined,
   },
   {
+    capability: 'classifiers',
+    feature: 'a pretrained classifier',
+    needsPyTorch: true,
+    isUsedBy: ({ model }) => model.classifier !== undefined,
+  },
+  {
     capability: 'nf4',
     feature: 'a 4-bit base (model.quantization: nf4)',
     needsPyTorch: true,
@@ -88,4 +94,4 @@ export function pyTorchReason(job: Job): string | undefined {
 
 /** Whether the host sends a base file: frozen weights, buffers, or the reference model of DPO. It may hold no tensor. */
 export const hasBaseFile = ({ model, dpo }: Job): boolean =>
-  model.lora !== undefined || model.tensors !== undefined || dpo !== undefined;
+  (model.lora ?? model.tensors ?? model.classifier ?? dpo) !== undefined;

@@ -153,12 +153,12 @@ const common = {
   batch: count(65_536)
     .default(8)
     .describe(
-      'Batch size per island and step, in sequences or examples. Default: 8; 32, 128 or 256 for a table, by its rows; 4 × rl.groupSize with `rl`.',
+      'Batch size per island and step, in sequences or examples. Default: 8; 16 for a pretrained classifier; 32, 128 or 256 for a table, by its rows; 4 × rl.groupSize with `rl`.',
     ),
   context: context
     .optional()
     .describe(
-      "Sequence length of a language model, in tokens. Default: 128. With model.base, it follows from the lengths of the records, and is 256 for packed text; never more than the base model's maximum.",
+      "Sequence length of a language model, in tokens. Default: 128. With model.base, it follows from the lengths of the records, and is 256 for packed text; never more than the base model's maximum. A text classifier reads up to 512.",
     ),
   islands: count(10_000)
     .default(4)
@@ -394,6 +394,9 @@ function checkFineTuning(
     refuse(['stop', 'totalSteps'], 'needs data that the host can assign to any island: use stop.steps or stop.tokens');
   if (isEndless(Math.ceil((stop.totalSteps ?? 0) / islands)))
     refuse(['stop', 'totalSteps'], `must be below ${ENDLESS_STEPS} per island: lower it, or use \`steps: endless\``);
+  for (const key of ['text', 'image'])
+    if (data !== undefined && Object.hasOwn(data, key) && model.base === undefined)
+      refuse(['data', key], 'needs model.base, a pretrained model that reads that column');
   if (dpo !== undefined && model.base === undefined) refuse(['dpo'], 'needs model.base, the reference model');
   if (dpo !== undefined && rl !== undefined) refuse(['dpo'], 'cannot be combined with `rl`: remove one of them');
   if (checkpoints.keepBest === true && rl !== undefined)

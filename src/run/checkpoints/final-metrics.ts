@@ -3,7 +3,8 @@ import type { RunState } from '../../coordinator/core/state.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
-import { isLanguage, parametersOf } from '../../ml/models/model.ts';
+import { isClassifier, isLanguage, isRegression, parametersOf } from '../../ml/models/model.ts';
+import { trainable } from '../../ml/tensor/parameters.ts';
 import { metricsOfTotals } from '../../model-metrics/metrics.ts';
 import { hasReferenceSet, holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
 import { MIN_REPORTED_EXAMPLES } from '../../protocol/site-metrics.ts';
@@ -43,8 +44,7 @@ export async function finalMetrics(
       : validated !== undefined
         ? 'Sites report them only for the last model, and the saved model is an earlier one.'
         : `A site reports them only if it has ${MIN_REPORTED_EXAMPLES} held-out examples and version 0.4.0 or later.`;
-    const isRegression = model.architecture === 'mlp' && model.task === 'regression';
-    const missing = isRegression
+    const missing = isRegression(model)
       ? 'RMSE, MAE and R² are not known here.'
       : 'Accuracy alone can hide a missed class, and recall, AUC and the majority baseline are not known here.';
     return {
@@ -87,10 +87,13 @@ async function measure<Name extends keyof typeof MEASURES>(
   { job, dataFolder, isSubmitted }: PreparedRun,
 ): Promise<Awaited<ReturnType<(typeof MEASURES)[Name]>>> {
   type Result = Awaited<ReturnType<(typeof MEASURES)[Name]>>;
-  const parameters = new Map(parametersOf(rest.model).map((each) => [each.name, all.get(each.name)!]));
+  // A classifier's frozen weights are read from its base.
+  const specs = isClassifier(rest.model) ? trainable(parametersOf(rest.model)) : parametersOf(rest.model);
+  const parameters = new Map(specs.map((each) => [each.name, all.get(each.name)!]));
   const request = {
     ...rest,
     parameters,
+    dataFolder,
     files: trustedFiles(job, dataFolder),
     validationFiles: validationFiles(job, dataFolder),
   };

@@ -1,10 +1,12 @@
+import { availableParallelism } from 'node:os';
+import { openBase } from '../../config/model-chain.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import { type ExamplePreparation, type ExampleSubset, openRunExamples } from '../../data-loading/run-data.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { predictBatches } from '../../ml/inference/predict-batches.ts';
+import { predictLabeled } from '../../engine-choice/open-predictor.ts';
 import type { ExampleConfig } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
 import { isMeasurable, type Outputs } from '../../model-metrics/totals.ts';
 import { hasReferenceSet } from '../../protocol/run-file/job.ts';
@@ -17,6 +19,8 @@ export interface MetricsRequest {
   readonly files: readonly string[];
   readonly validationFiles?: readonly string[];
   readonly model: ExampleConfig;
+  /** The base of the job's relative paths. With it, `parameters` need not have those of `model.base`. */
+  readonly dataFolder?: string;
   /** As trained: a regression predicts standardized targets. */
   readonly parameters: ParameterArrays;
 }
@@ -43,6 +47,8 @@ export function lossOf({ task, width, predicted, actual }: Outputs): HeldOutLoss
   const meanOf = (term: (target: number, i: number) => number): number =>
     actual.reduce((sum, target, i) => sum + term(target, i), 0) / actual.length;
   if (task === 'regression') return { loss: meanOf((target, i) => (predicted[i]! - target) ** 2) };
+  if (task === 'multi-label')
+    return { loss: meanOf((has, i) => -Math.log(Math.max(Number.MIN_VALUE, has ? predicted[i]! : 1 - predicted[i]!))) };
   const rowOf = (i: number): Float64Array => predicted.subarray(i * width, (i + 1) * width);
   return {
     loss: meanOf((label, i) => -Math.log(Math.max(Number.MIN_VALUE, rowOf(i)[label]!))),
@@ -57,6 +63,7 @@ async function heldOutOutputs({
   validationFiles,
   model,
   parameters,
+  dataFolder,
 }: MetricsRequest): Promise<Outputs | undefined> {
   const heldOut: ExampleSubset & { readonly imageFiles?: readonly string[] | undefined } = (
     await openRunExamples(job, preparation, files, true, validationFiles)
@@ -73,6 +80,12 @@ async function heldOutOutputs({
   if (rows.length === 0) return undefined;
   const batch = job.batch / job.inner.microBatches;
   const batches = exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens);
-  const outputs = await predictBatches(model, parameters, batches, nodeRuntime(), 1);
-  return isMeasurable(outputs) ? outputs : undefined;
+  const base = job.model.base === undefined || dataFolder === undefined ? undefined : openBase(job, dataFolder);
+  try {
+    const [all, threads] = base ? [joinArrays(base.parameters, parameters), availableParallelism()] : [parameters, 1];
+    const [outputs] = await predictLabeled(model, all, [batches], threads);
+    return isMeasurable(outputs!) ? outputs : undefined;
+  } finally {
+    base?.close();
+  }
 }

@@ -2,17 +2,28 @@ import path from 'node:path';
 import { baseMetadata, requireSameBase } from '../../config/model-chain.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import { configOf } from '../../data/tokenizer/special-tokens.ts';
+import { loadTokenizer } from '../../data/tokenizer.ts';
+import type { ClassifierPreparation } from '../../data-loading/classifier-data.ts';
 import { readingOf } from '../../data-loading/preparation.ts';
+import { targetScalingIn } from '../../data-loading/run-data.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { saveAdapter } from '../../ml/models/adapter.ts';
 import { mergedParameters } from '../../ml/models/dequantized-base.ts';
 import { keepsHalf, savedTensors, savingWeights, withoutLora } from '../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../ml/models/mlp.ts';
-import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
+import {
+  huggingFaceConfigOf,
+  isClassifier,
+  isLanguage,
+  loraOf,
+  type ModelConfig,
+  parametersOf,
+} from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
 import { removeShards, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
-import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
+import { saveTokenizer, tokenIdsOf, writeTokenizerFiles } from '../../ml/models/tokenizer-files.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -28,6 +39,7 @@ import { readModelToDisk } from './run-checkpoint.ts';
 /** Saves the tokenizer in the Hugging Face layout, or `preparation.json` for other data. External models have none. */
 export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
   if (model === null || preparation.kind === 'external') return;
+  if (preparation.kind === 'classifier') saveClassifierTokenizer(folder, preparation, model);
   if (preparation.kind !== 'text')
     writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
@@ -37,6 +49,24 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
       writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind: 'text', ...reading })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
+}
+
+/** With these limits and this padding, `transformers` encodes batches of texts as the run does. */
+function saveClassifierTokenizer(folder: string, { input }: ClassifierPreparation, model: ModelConfig): void {
+  if (input.kind !== 'text') return;
+  const { tokenizerJson, beside, context } = input;
+  const tokenizer = loadTokenizer(tokenizerJson, "the base model's tokenizer", { beside });
+  const padding = {
+    pad_token: tokenizer.tokenOf(Number(huggingFaceConfigOf(model).pad_token_id)),
+    padding_side: 'right',
+  };
+  const config = { ...configOf(beside, 'tokenizer_config.json'), ...padding, model_max_length: context };
+  const { 'generation_config.json': _, ...others } = beside;
+  writeTokenizerFiles(folder, {
+    ...others,
+    'tokenizer.json': tokenizerJson,
+    'tokenizer_config.json': `${JSON.stringify(config, null, 2)}\n`,
+  });
 }
 
 /**
@@ -68,7 +98,7 @@ export const ORIGINAL_BASE: BaseStorage = { format: 'none' };
  * errors of NF4, and its adapter is then worse on the original base.
  */
 export const defaultBaseOf = ({ model, dpo, rl }: Job): BaseStorage =>
-  model.quantization === 'nf4' && (dpo ?? rl) === undefined ? { format: 'nf4' } : ORIGINAL_BASE;
+  model.quantization === 'nf4' && (dpo ?? rl ?? model.classifier) === undefined ? { format: 'nf4' } : ORIGINAL_BASE;
 
 /**
  * Saves the trained model in the Hugging Face layout, with adapters merged and regression outputs in the target's
@@ -104,14 +134,10 @@ export function* savingTrained(
     if (keepsHalf(model))
       say(`the adapter is saved in ${adapter}; merging it into the base (${bytesText(resultBytes(prepared))})`);
   }
-  const whole = {
-    origin,
-    model: withoutLora(model),
-    parameters:
-      preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
-        ? inOriginalUnits(model, parameters, preparation.targetScaling)
-        : mergedParameters(model, parameters, mergeInto),
-  };
+  const scaling = targetScalingIn(preparation);
+  const inUnits = scaling !== undefined && (model.architecture === 'mlp' || isClassifier(model));
+  const merged = mergedParameters(model, inUnits ? inOriginalUnits(model, parameters, scaling) : parameters, mergeInto);
+  const whole = { origin, model: withoutLora(model), parameters: merged };
   yield* savingWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
   try {
     // A large base is read for minutes, during which it may be written to.

@@ -2,12 +2,22 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
+import { classifierOf } from '../../island/core/layout.ts';
+import { openClassifier } from '../../ml/models/classifier-files.ts';
 import type { OpenedModel, SavedModel } from '../../ml/models/hugging-face.ts';
-import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
+import {
+  isClassifier,
+  isLanguage,
+  type LanguageConfig,
+  type ModelConfig,
+  titleOf,
+  withContext,
+} from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
@@ -34,7 +44,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
   requireWeights(folder);
   requireOwnModel(folder);
   refuseDamagedWeights(folder);
-  const opened = openModel(folder);
+  const opened = openTrainedModel(folder);
   const { model, close } = opened;
   try {
     if (isLanguage(model))
@@ -46,13 +56,27 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
       };
     throw new HelioError(
       'HELIO-1006',
-      `${folder} is a ${model.architecture}, which does not generate text.`,
-      'Choose a run that trained a language model. For other models, use `heliotrope predict`, `heliotrope eval` or `heliotrope export RUN --format onnx`.',
+      `${folder} is a ${isClassifier(model) ? titleOf(model) : model.architecture}, which does not generate text.`,
+      isClassifier(model)
+        ? 'Use `heliotrope predict` or `heliotrope eval`, or load the folder with `transformers.pipeline`.'
+        : 'Choose a run that trained a language model. For other models, use `heliotrope predict`, `heliotrope eval` or `heliotrope export RUN --format onnx`.',
     );
   } catch (error) {
     close();
     throw error;
   }
+}
+
+/** Like `openModel`, and also opens the result of a run that fine-tuned a classifier. */
+export function openTrainedModel(folder: string): OpenedModel {
+  const job = existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined;
+  if (job?.model.classifier === undefined) return openModel(folder);
+  const preparation = readPreparationFile(folder);
+  return openClassifier(
+    folder,
+    classifierOf(job, preparation?.kind === 'classifier' ? preparation.shape : []),
+    'trained',
+  );
 }
 
 /** Context length for a model that was not trained here. It is capped because every position costs compute. */

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
-import type { ExampleSet, Scaling } from '../../data/examples.ts';
+import { type ExampleSet, rowsOfSet, type Scaling } from '../../data/examples.ts';
 import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { bytesPerTokenOf, encodeTokens } from '../../data/token-stream.ts';
 import { BYTES_OF, DATA_PIECE_BYTES, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
@@ -58,21 +58,21 @@ export function cutText(
   };
 }
 
-/** @param pixels the scaling that islands apply to raw images; null for a table, which is already scaled */
+/** @param pixels the scaling that islands apply to raw images; null for examples that are already scaled */
 export function cutExamples(set: ExampleSet, rows: Uint32Array, pixels: Scaling | null, sink: PieceSink): ShardIndex {
-  const { shape, outputs, features, targets } = set;
-  const numeric = targets instanceof Float64Array;
+  const { shape, outputs, numeric, features, targets } = rowsOfSet(set);
   const size = shape.reduce((product, d) => product * d, 1);
   const length = size + (numeric ? outputs : 1);
   const type = pixels === null ? 'f32' : 'u8';
   const maxLength = DATA_PIECE_BYTES / BYTES_OF[type];
-  const factor = pixels === null ? 1 : 255;
+  // An example may span several pieces, and is decoded once.
+  let latest: { readonly index: number; readonly features: ArrayLike<number> } | undefined;
   const numberAt = (place: number): number => {
-    const [row, column] = [rows[Math.floor(place / length)]!, place % length];
+    const [index, column] = [Math.floor(place / length), place % length];
+    if (column >= size) return targets(rows[index]!)[column - size]!;
+    if (latest?.index !== index) latest = { index, features: features(rows[index]!) };
     // Restores the original pixel bytes exactly.
-    if (column < size)
-      return pixels === null ? features[row * size + column]! : Math.round(features[row * size + column]! * factor);
-    return Number(numeric ? targets[row * outputs + column - size] : targets[row]);
+    return pixels === null ? latest.features[column]! : Math.round(255 * latest.features[column]!);
   };
   return {
     kind: 'examples',

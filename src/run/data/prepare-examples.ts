@@ -41,7 +41,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   }
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job) && heldOutShare(job) > 0) checkExamples(validation, 'The held-out part');
-  const known = given !== undefined && given.kind !== 'text' ? given : undefined;
+  const known = given?.kind === 'table' || given?.kind === 'images' ? given : undefined;
   // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
   const scaling = known?.scaling ?? measureScaling(set, training, groups);

@@ -1,10 +1,11 @@
 import { closeSync, fsyncSync, openSync, rmSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import type { DataPart, TrainingPart } from '../../coordinator/server/data-source.ts';
+import type { Scaling } from '../../data/examples.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { isPacked } from '../../data-loading/job-data.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
-import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
+import { type ExamplePreparation, openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { isMixture, validationShapeOf } from '../../protocol/run-file/mixture.ts';
@@ -94,13 +95,22 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
     };
     return { key, cut };
   }
-  const pixels = preparation.kind === 'images' ? preparation.scaling : null;
+  const pixels = pixelScalingOf(preparation);
   const examples = await openRunExamples(job, preparation, files, pixels === null, validation);
   const cut: Cutter = (part, write) => {
     const { set, rows } = part === 'held-out' ? examples.heldOut() : examples.training(shardOf(part));
     return write((sink) => cutExamples(set, rows, pixels, sink));
   };
   return { key, cut };
+}
+
+/** Null unless the examples are images whose label fits into a byte, like their pixels. */
+function pixelScalingOf(preparation: ExamplePreparation): Scaling | null {
+  const isClassOfImage =
+    preparation.kind === 'classifier'
+      ? preparation.input.kind === 'images' && preparation.labels.task === 'classification'
+      : preparation.kind === 'images';
+  return isClassOfImage && preparation.outputs <= 256 ? preparation.scaling : null;
 }
 
 const sizeOf = (file: string): number => statSync(file, { throwIfNoEntry: false })?.size ?? -1;

@@ -46,12 +46,18 @@ export function exampleKeys(set: ExampleSet): readonly string[] {
 }
 
 /** Warns of validation examples that are also trained on. Few distinct rows, as of categories, repeat by chance. */
-export function sharedExampleNotices(trainingKeys: readonly string[], validation: ExampleSet): readonly string[] {
+export const sharedExampleNotices = (trainingKeys: readonly string[], validation: ExampleSet): readonly string[] =>
+  sharedKeyNotices(trainingKeys, exampleKeys(validation));
+
+export function sharedKeyNotices(
+  trainingKeys: readonly string[],
+  validationKeys: readonly string[],
+): readonly string[] {
   const trained = new Set(trainingKeys);
-  const shared = exampleKeys(validation).filter((key) => trained.has(key)).length;
+  const shared = validationKeys.filter((key) => trained.has(key)).length;
   if (shared === 0 || 2 * trained.size < trainingKeys.length) return [];
   return [
-    `${integer(shared)} of the ${integer(validation.count)} examples of data.validation are also training examples, so the validation loss may be too low.`,
+    `${integer(shared)} of the ${integer(validationKeys.length)} examples of data.validation are also training examples, so the validation loss may be too low.`,
   ];
 }
 

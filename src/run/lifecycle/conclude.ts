@@ -121,7 +121,7 @@ export async function conclude(
   };
   await closeStore(summary);
   writeSummary(folder, summary);
-  if (prepared.job.model.lora !== undefined)
+  if (prepared.job.model.lora !== undefined && prepared.job.model.classifier === undefined)
     await tryOptionalOutput("the adapter's note", say, () => writeAdapterNote(folder, path.join(folder, 'adapter')));
   const autoClass = autoClassOf(originOf(prepared.base).layout?.config ?? {});
   await tryOptionalOutput('the model card', say, () =>

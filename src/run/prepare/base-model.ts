@@ -118,6 +118,13 @@ function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
       'Use a language model as the base.',
     );
   }
+  const headKey = (['task', 'headOnly'] as const).find((key) => job.model[key] !== undefined);
+  if (headKey !== undefined)
+    throw new ModelSettingError(
+      [`model.${headKey}`],
+      `model.${headKey} applies to a classifier, but the data are not a table with labels.`,
+      'Remove it, or name the table in data.table and its label in data.target.',
+    );
   const {
     architecture,
     base: _base,

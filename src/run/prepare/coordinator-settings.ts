@@ -2,7 +2,7 @@ import { whyOff } from '../../combinations/lookup.ts';
 import { elasticFineTuneOf, isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
-import { isLanguage, isRegression } from '../../ml/models/model.ts';
+import { isLanguage, taskOfModel } from '../../ml/models/model.ts';
 import { maxRoundsOf } from '../../outer/traffic.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import {
@@ -72,7 +72,7 @@ export function settingsOf(
       ...(hasReferenceSet(job) && { hasReference: true }),
       ...(epochSteps !== undefined && isFineTune(job) && { epochSteps }),
       ...(model !== null && !isLanguage(model) && sendsMetrics(job)
-        ? { metrics: { task: isRegression(model) ? 'regression' : 'classification', width: model.outputs } }
+        ? { metrics: { task: taskOfModel(model), width: model.outputs } }
         : {}),
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,

@@ -93,7 +93,9 @@ export function describeSettings(job: Job, data: Amounts): string {
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const total = job.islands > 1 && sharesSteps(job) ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
   const settings = [
-    ...(isFineTune(job) ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : 'all weights'] : []),
+    ...(isFineTune(job)
+      ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : job.model.headOnly ? 'the head alone' : 'all weights']
+      : []),
     ...(job.dpo === undefined ? [] : [`DPO with β ${job.dpo.beta}`]),
     ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${total}${job.data.private ? '' : ` (${passes})`}`]),
     `batch ${job.batch}`,

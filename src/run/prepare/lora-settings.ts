@@ -71,7 +71,7 @@ export function resolveLora(
   };
 }
 
-function requireKnown(key: string, names: readonly string[], known: readonly string[]): void {
+export function requireKnown(key: string, names: readonly string[], known: readonly string[]): void {
   const unknown = names.filter((name) => !known.includes(name));
   if (unknown.length === 0) return;
   throw new ModelSettingError(

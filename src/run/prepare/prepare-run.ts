@@ -2,25 +2,22 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
-import { checkTrafficCap } from '../../config/checks/traffic-checks.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
+import { isClassifierRun, mayHaveLabels } from '../../config/classifier-job.ts';
 import { awaitsData, withoutDraft, writtenOf } from '../../config/draft.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
-import { type ExplainedDefault, resolve } from '../../config/resolve.ts';
-import type { Tokenizer } from '../../data/tokenizer.ts';
+import { fetchModel } from '../../config/model-chain.ts';
+import { resolve } from '../../config/resolve.ts';
+import { downloadJobFiles } from '../../data-loading/data-files.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { fetchHubDatasets } from '../../hub/dataset.ts';
-import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/core/layout.ts';
-import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
-import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
-import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { modelOf } from '../../island/core/layout.ts';
+import { isLanguage, type LanguageConfig, type ModelConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
 import { SettingError } from '../../util/setting-error.ts';
-import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
 import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
@@ -28,55 +25,14 @@ import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
 import { dataFactsOf, describeSettings, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
+import { exchangeLayoutOf } from './exchange-layout.ts';
+import { prepareClassifier } from './prepare-classifier.ts';
+import type { BuiltinRun } from './prepared-run.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices } from './work-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
-
-/** Everything about a run that is fixed before the first island joins. */
-export interface PreparedRun {
-  readonly job: Job;
-  readonly dataFolder: string;
-  /** Null for an external (PyTorch) model. */
-  readonly model: ModelConfig | null;
-  readonly preparation: Preparation | { readonly kind: 'external' };
-  /** Only for language models. */
-  readonly tokenizer: Tokenizer | undefined;
-  /** The base model's weights, if there is one. Its files stay open until `close`. */
-  readonly base: LazyArrays | undefined;
-  readonly close?: (() => void) | undefined;
-  /** Set on a host that serves others, whose main thread must not read the run's data. */
-  readonly isSubmitted?: true;
-  /** Companion files of an external model, which are copied to the result. */
-  readonly beside?: ReadonlyMap<string, Uint8Array>;
-  readonly fragments: readonly Fragment[];
-  /** The number of all parameters, and of those that islands train jointly. */
-  readonly parameterCount: number;
-  readonly trainedCount: number;
-  /** Training and held-out tokens (or examples). For a long text, estimated from a sample. */
-  readonly trainingTokens: number;
-  readonly heldOutTokens: number;
-  /** Number and lengths of the text records, if the data are records. */
-  readonly records?: DataSummary['records'];
-  readonly answeredRecords?: DataSummary['answeredRecords'];
-  /** For a new run whose settings follow from its data: a line that names them. */
-  readonly chosen?: string;
-  /** Notices about features that the keys of a new run's file have turned off or selected. */
-  readonly keyEffects?: readonly string[];
-  /** Notices about defaults that the user may not expect. */
-  readonly notices: readonly string[];
-}
-
-/** A run with a built-in model, which this package's islands can train. */
-export interface BuiltinRun extends PreparedRun {
-  readonly model: ModelConfig;
-  readonly preparation: Preparation;
-  readonly targets: Targets;
-  /** How each table column was parsed. Only for a new run. */
-  readonly readings?: DataSummary['readings'];
-  /** The settings that the file of a new run leaves open, and why they got their values. */
-  readonly defaults?: readonly ExplainedDefault[];
-}
+export type { BuiltinRun, PreparedRun } from './prepared-run.ts';
 
 /**
  * The start of a run: opens the base model, reads the data, resolves the settings and checks them, so that run-file
@@ -94,6 +50,13 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   if (!awaitsData(read)) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
+
+  if (read.model.base !== undefined) {
+    await fetchModel(read.model.base, dataFolder, undefined, mayHaveLabels(read));
+    if (mayHaveLabels(read)) await downloadJobFiles(read, (sentence) => process.stderr.write(`${sentence}\n`));
+    if (given?.kind === 'classifier') return prepareClassifier(read, dataFolder, given);
+    if (isNew && (await isClassifierRun(read, dataFolder))) return prepareClassifier(read, dataFolder);
+  }
 
   const base = await prepareBase(read, dataFolder, isNew);
   try {
@@ -128,16 +91,12 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     // Only now is it known whether the base and the data need the PyTorch engine.
     checkOuter(job);
     const model = modelOf(job, data.sizes);
-    const specs = parametersOf(model);
-    const personal = personalOf(job, model);
     // A task file that has changed or is gone must not keep a run from resuming.
     const taskNotices =
       isNew && tokenizer !== undefined
         ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
         : [];
     const isChosen = isNew && awaitsData(read);
-    const fragments = [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)];
-    checkTrafficCap(job, fragments);
     return {
       job,
       dataFolder,
@@ -146,9 +105,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       tokenizer,
       base: tokens?.parameters,
       close: base?.close,
-      fragments,
-      parameterCount: countParameters(specs),
-      trainedCount: countParameters(trainable(specs)) - countParameters(personal),
+      ...exchangeLayoutOf(job, model),
       trainingTokens: data.training,
       heldOutTokens: data.heldOut,
       targets,

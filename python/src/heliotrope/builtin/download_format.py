@@ -26,7 +26,7 @@ def download_format(
     :param memory_bytes: the device's memory; by default all of it
     """
     model = job["model"]
-    if "config" not in model or "lora" not in model or "published" in model:
+    if "config" not in model or "lora" not in model or "published" in model or "classifier" in model:
         return None
     with torch.device("meta"):
         built = build_model(job, 0, [], 0)

@@ -167,7 +167,7 @@ class Learner:
         self.plan = common_plan(self.ranks.gather(own))
         self._kernels = Kernels(report)
         # Another device must be able to repeat exact steps closely, and RL computes in float32.
-        if not (exact or verifies or "rl" in job):
+        if not (exact or verifies or "rl" in job or "classifier" in job["model"]):
             self._kernels.choose(self.model, device, self.plan)
         self._workload, self._base = workload, base
         # The models that share the frozen matrices, and how those are held now.
@@ -238,6 +238,24 @@ class Learner:
             if (math.isfinite(loss) and math.isfinite(norm)) or not self._avoid_overflow(loss, first_scale):
                 return self.update(loss, norm / self._scale.value, tokens)
 
+    def clipped_gradient(self, batch: Batch, max_norm: float) -> Tensor:
+        """For DP-SGD: the flat sum of the rows' clipped gradients. A row that overflows adds nothing."""
+        total = torch.zeros_like(self._gradients)
+        for row in batch.weights.nonzero()[0]:
+            at = slice(row, row + 1)
+            one = Batch(batch.inputs[at], batch.targets[at], batch.weights[at])
+            work = partial(self._passes.accumulate, one, masks=self._masks, step=self.steps, loss_weight=1)
+            if math.isfinite(norm := float(self.differentiate(work, ())[1])):
+                total.add_(self._gradients, alpha=min(1, max_norm / (norm * (1 + 1e-4) + 1e-6)))
+        return total
+
+    def apply_gradient(self, gradient: Tensor) -> None:
+        """Take an optimizer step with a flat gradient, which is not clipped again."""
+        self.steps += 1
+        self._gradients.copy_(gradient)
+        with self._explaining_memory():
+            self._update(1)
+
     @property
     def _chose_float16(self) -> bool:
         """Whether float16 is this island's own choice, which it may give up."""
@@ -297,7 +315,9 @@ class Learner:
             tokens += self._passes.count(batch)
             sums += self.sum_over_ranks(partial(self._passes.measure, batch), (2,))
         loss_sum, correct = sums.tolist()
-        is_classifier = not self._is_text and self._job["model"].get("task") != "regression"
+        is_classifier = (
+            not self._is_text and self._job["model"].get("task", "classification") == "classification"
+        )
         return Evaluation(loss_sum, tokens, round(correct) if is_classifier or "dpo" in self._job else None)
 
     @torch.no_grad()

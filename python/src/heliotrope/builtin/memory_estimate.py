@@ -30,6 +30,7 @@ from heliotrope.builtin.models.nf4 import has_nf4
 from heliotrope.builtin.models.safe_config import size_of
 from heliotrope.builtin.models.weights import frozen_bytes, streamable_weights
 from heliotrope.builtin.plan import Activations, Workload
+from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.errors import HelioError
 
 # Share of the host's memory that offloaded checkpoints may ask for. Pinned sizes round up to a power of two.
@@ -51,7 +52,10 @@ def has_records(job: Mapping[str, Any]) -> bool:
 
 def can_shard(job: Mapping[str, Any], ranks: int) -> bool:
     """Whether the ranks can pool their memory. A frozen base is quantized or streamed instead."""
-    return ranks > 1 and job["model"]["architecture"] not in ("mlp", "cnn") and "lora" not in job["model"]
+    model = job["model"]
+    return (
+        ranks > 1 and model["architecture"] not in ("mlp", "cnn") and not {"lora", "classifier"} & set(model)
+    )
 
 
 def workload_of(
@@ -93,7 +97,7 @@ def workload_of(
     host = _platform.host_memory()
     host_bytes = host.limit_bytes if alone else host.available_bytes
     return Workload(
-        is_text=not example,
+        is_text=not example or isinstance(model, TaskModel),
         ranks=ranks,
         parameters=sum(p.numel() for p in model.parameters()),
         state_bytes=own_bytes + reference_bytes,
@@ -157,6 +161,13 @@ def activations_of(
             other_bytes=row_bytes * (4 * width + logits + 2 * max(0, scores)),
             row_tokens=job["context"],
         )
+    if isinstance(model, TaskModel):
+        classifier, layers = job["model"]["classifier"], model.layer_count
+        tokens = job["context"] if classifier["input"] == "text" else 1
+        row_bytes = 4 * tokens * classifier["activations"]
+        layer_bytes = row_bytes // max(1, layers)
+        # A block's input is about a twentieth of its activations.
+        return Activations(layers, layer_bytes, input_bytes=layer_bytes // 20, row_tokens=tokens)
     floats = math.prod(example) + sum(3 * each.outputs for each in model.modules() if isinstance(each, Dense))
     if isinstance(model, Cnn):
         # Each stage keeps about three tensors, and quarters the pixels.
@@ -245,7 +256,7 @@ def _on_gpu(
 def memory_remedy(job: Mapping[str, Any]) -> str:
     """Advice on saving memory, without the settings that are already in use."""
     model = job["model"]
-    is_text = model["architecture"] not in ("mlp", "cnn")
+    is_text = model["architecture"] not in ("mlp", "cnn") and "images" not in job.get("data", {})
     remedies = ["shorten sequenceLength"] if is_text else []
     if "config" in model and "lora" not in model:
         remedies.append("use model.lora")

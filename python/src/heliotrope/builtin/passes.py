@@ -22,6 +22,7 @@ from heliotrope.builtin.plan import Activations, Plan, gathers_between_gpus
 from heliotrope.builtin.prefix_sharing import Pack, PrefixSharing, pass_cost, tree_hidden
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.sharding.casts import recasting_weights
+from heliotrope.builtin.tasks.task_model import TaskModel
 
 
 class Passes:
@@ -52,6 +53,7 @@ class Passes:
             if isinstance(model, LanguageModel) and (records or sharded or model.chunks_logits)
             else None
         )
+        self._loss = model.loss if isinstance(model, TaskModel) else loss_of
         self._compiled_model: nn.Module | None = None
         self.offloading = Offloading(device)
         # Called with the rows of each micro-batch, once its gradient has been added.
@@ -77,7 +79,7 @@ class Passes:
                 if self._chunked is None:
                     inputs, targets, weights = self._tensors(batch, rows)
                     with autocast, self._offloading(plan):
-                        loss = loss_of(forward(inputs, dropout), targets, weights, self._smoothing)
+                        loss = self._loss(forward(inputs, dropout), targets, weights, self._smoothing)
                     balanced = with_batch_router_loss(self._model, loss, batch.weights[rows], loss_weight)
                     torch.autograd.backward(balanced * loss_weight)
                 elif batch.weights[rows].any():
@@ -116,7 +118,7 @@ class Passes:
                 if self._chunked is None:
                     inputs, targets, weights = self._tensors(batch, rows)
                     outputs = self._model(inputs)
-                    sums[0] += loss_of(outputs, targets, weights, smoothing=0)
+                    sums[0] += self._loss(outputs, targets, weights, 0)
                     if outputs.ndim == 2 and not targets.is_floating_point():
                         hits = (outputs.argmax(1) == targets) & ~outputs.isnan().any(1)
                         sums[1] += (hits * weights).sum()
@@ -139,6 +141,8 @@ class Passes:
         """Apply the plan's checkpointing and compilation, and return the model to call."""
         if isinstance(self._model, LanguageModel):
             self._model.configure(plan.checkpointed_layers, compiled=plan.compiled)
+        elif isinstance(self._model, TaskModel):
+            self._model.configure(plan.checkpointed_layers)
         elif plan.compiled:
             if self._compiled_model is None:
                 self._compiled_model = torch.compile(self._model)  # type: ignore[assignment]
@@ -159,23 +163,24 @@ class Passes:
     def _micro_batches(self, batch: Batch, plan: Plan, *, may_share: bool) -> list[Pack]:
         """Each of n ranks takes every n-th row."""
         ranks = self._ranks
+        if isinstance(self._model, TaskModel) and (lengths_of := self._model.task.lengths) is not None:
+            return [Pack(group) for group in self._by_length(batch, lengths_of(batch.inputs), plan)]
         if not self._records or plan.compiled:
             span = ranks.count * plan.micro_rows
             starts = range(ranks.index, len(batch.inputs), span)
             return [Pack(slice(at, at + span, ranks.count)) for at in starts]
-        groups = self._by_length(batch, plan)
+        groups = self._by_length(batch, _lengths_of(batch.weights), plan)
         if self._sharing is None or not (may_share and groups):
             return [Pack(group) for group in groups]
         own = np.concatenate(groups)
         return self._sharing.packs(dict(zip(own, self._unpadded(batch, own), strict=True)), groups, plan)
 
-    def _by_length(self, batch: Batch, plan: Plan) -> list[Numbers]:
+    def _by_length(self, batch: Batch, lengths: Numbers, plan: Plan) -> list[Numbers]:
         """Groups records of similar length, up to the tokens that suit the plan.
 
         Each has its own row, because no attention mask isolates them in recurrent or convolutional layers.
         """
-        lengths = _lengths_of(batch.weights)
-        max_tokens = plan.micro_rows * batch.weights.shape[1]
+        max_tokens = plan.micro_rows * batch.inputs.shape[1]
         if self._activations is not None and not gathers_between_gpus(plan, self._device):
             max_tokens = self._activations.pass_tokens(plan)
         # A record joins a group if its padding costs no more than another pass would.

@@ -170,6 +170,7 @@ class Activations:
 class Workload:
     """The sizes of a run that the plan depends on."""
 
+    # A language model or a pretrained classifier.
     is_text: bool
     ranks: int
     # Trainable and frozen.
@@ -309,7 +310,7 @@ def _can_stream(workload: Workload) -> bool:
 def _precision(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Precision:
     """The run's half precision if the device has it; otherwise the fastest that it computes natively.
 
-    Models of tables and images get at most TF32, because bfloat16 would round a regression's outputs.
+    New models of tables and images get at most TF32, because bfloat16 would round a regression's outputs.
     """
     asked: Precision = job["inner"]["precision"]
     # Older GPUs only emulate bfloat16.
@@ -345,7 +346,8 @@ def formats_of(
         return [8]
     if workload.quantized_base_bytes < _QUANTIZED_BASE_PARAMETERS:
         return [None]
-    if device.type == "cpu":
+    # The host merges a classifier's adapters into the original base, so that is preferred.
+    if device.type == "cpu" and "classifier" not in job["model"]:
         return [8]
     return [None, 8, 4] if workload.four_bit_base_bytes > 0 else [None, 8]
 

@@ -1,4 +1,4 @@
-"""The requests of `src/ml/pytorch/pytorch-inference.ts`: log-likelihoods, and decoding of one sequence.
+"""The requests of `src/ml/pytorch/pytorch-inference.ts`: log-likelihoods, decoding and predictions.
 
 Node tokenizes, samples and reads the model's files. This process opens none of them: it copies the layers
 that it streams into an unnamed file.
@@ -22,6 +22,7 @@ from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
+from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.engine.channel import Channel, Header
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.remote_file import RemoteFile
@@ -77,11 +78,11 @@ class InferenceEngine:
         self._channel = channel
         with torch.device("meta"):
             model = build_model(request["job"], 0, [], 0)
-        assert isinstance(model, LanguageModel)
+        assert isinstance(model, LanguageModel | TaskModel)
         require_same(request["tensors"], dict(model.named_parameters()))
         if "lora" not in request["job"]["model"]:
             model.requires_grad_(False)
-        self._model = model
+        self._model: Any = model
         sizes = {
             "stored": request["storedBytes"],
             "bfloat16": frozen_bytes(model, None, quantized=False),
@@ -139,6 +140,11 @@ class InferenceEngine:
         for name, in_tensor, in_payload in slices(request):
             flat(parameters[name])[in_tensor] = values[in_payload]
 
+    def _on_predict(self, request: Header, payload: bytearray) -> Reply:
+        """A classifier's float32 outputs for rows of `shape`."""
+        rows = torch.frombuffer(payload, dtype=torch.float32).view(request["shape"])
+        return {}, self._model.predict(rows.to(self._device)).numpy().tobytes()
+
     def _on_score(self, request: Header, payload: bytearray) -> Reply:
         """The float64 log-likelihood of each row of the tokens [rows, length]."""
         self._cache = None
@@ -179,5 +185,6 @@ class InferenceEngine:
         for begin in range(cached, len(self._tokens), _PREFILL_TOKENS):
             end = min(len(self._tokens), begin + _PREFILL_TOKENS)
             self._cache.select(0, torch.arange(begin, end, device=device)[None], end)
-            hidden = model.hidden(torch.tensor([self._tokens[begin:end]], device=device), cache=self._cache)
+            ids = torch.tensor([self._tokens[begin:end]], device=device)
+            hidden: Tensor = model.hidden(ids, cache=self._cache)
         return hidden

@@ -17,6 +17,7 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.base_storage import base_storage
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
+from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.engine import policy
 from heliotrope.engine.channel import Header
 from heliotrope.engine.host_buffers import HostBuffers, bytes_of
@@ -118,6 +119,26 @@ class Engine:
             return {"skipped": result.skipped}, numbers
         record, samples = recorder.finish(self._learner.plan)
         return {"skipped": result.skipped, "record": record}, numbers + samples
+
+    def _on_clipped_gradient(self, request: Header, payload: bytearray) -> Reply:
+        self._learner.steps = request["step"]
+        self._learner.reseed(request["seed"])
+        try:
+            total = self._learner.clipped_gradient(_batch_of(request["batch"], payload), request["clip"])
+        except StepInterruptedError:
+            return {"interrupted": True}, b""
+        return {}, bytes_of(total.cpu())
+
+    def _on_apply_gradient(self, request: Header, payload: bytearray) -> None:
+        self._learner.steps = request["step"]
+        self._learner.schedule_lead = request["scheduleLead"]
+        self._learner.apply_gradient(self._floats(payload))
+        self._finish_update()
+
+    def _on_predict(self, request: Header, payload: bytearray) -> Reply:
+        model = self._learner.model
+        assert isinstance(model, TaskModel)
+        return {}, bytes_of(model.predict(self._floats(payload).view(request["shape"])))
 
     def _on_score(self, request: Header, payload: bytearray) -> Reply:
         return {}, policy.score(self._learner, request, self._floats(payload)).cpu().numpy().tobytes()

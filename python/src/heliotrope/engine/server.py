@@ -35,6 +35,9 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
             if request["op"] == "download_format":
                 channel.send({"isReply": True, "quantization": _download_format(request)}, b"")
                 continue
+            if request["op"] == "describe":
+                channel.send({"isReply": True, "description": _describe(request)}, b"")
+                continue
             if request["op"] == "trial":
                 from heliotrope.engine.trial import run_trial
 
@@ -86,6 +89,13 @@ def _check(request: Header) -> None:
     from heliotrope.builtin.preflight import check_job
 
     check_job(request["job"], select_device(request["device"]), ranks=request.get("ranks", 1))
+
+
+@_importing()
+def _describe(request: Header) -> Header:
+    from heliotrope.builtin.tasks.describe import describe
+
+    return describe(request)
 
 
 @_importing()

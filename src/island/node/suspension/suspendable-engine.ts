@@ -132,6 +132,11 @@ export class SuspendableEngine implements TrainingEngine {
     return (await this.resume()).evaluate(untilYield());
   }
 
+  async predict(inputs: Float32Array, shape: readonly number[]): Promise<Float32Array[]> {
+    if (this.#options.mustYield()) throw new StepInterrupted();
+    return (await this.resume()).predict!(inputs, shape);
+  }
+
   async measured(): Promise<ParameterArrays> {
     const engine = this.#current;
     if (!(engine instanceof StoredEngine)) return engine.measured();

@@ -215,7 +215,8 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
 
   dataSizes({ job, preparation }: Assignment): DataSizes {
     // A base model's configuration has its vocabulary size, which saves loading the tokenizer.
-    if (job.model.config !== undefined) return { kind: 'text', vocabularySize: 0 };
+    if (job.model.config !== undefined && job.model.classifier === undefined)
+      return { kind: 'text', vocabularySize: 0 };
     return sizesOf(JSON.parse(preparation) as Preparation);
   }
 

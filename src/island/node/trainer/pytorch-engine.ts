@@ -12,9 +12,12 @@ import type { EngineRequest } from '../../trainer/prepare-work.ts';
 import type { DecoderRequest } from '../../trainer/rollout-trainer.ts';
 
 /** Why only the embedded engine can train this job, as a clause; undefined if PyTorch can too. */
-export function embeddedEngineReason(job: Job): string | undefined {
+export function embeddedEngineReason(
+  job: Job,
+  trainsClassifier = job.model.classifier !== undefined,
+): string | undefined {
   if (runKindOf(job).name === 'analytics') return 'the run is an analytics query, which trains no model';
-  if (job.inner.differentialPrivacy !== undefined)
+  if (job.inner.differentialPrivacy !== undefined && !trainsClassifier)
     return 'the run uses DP-SGD (inner.differentialPrivacy), which only the embedded engine has';
   return undefined;
 }
@@ -22,7 +25,7 @@ export function embeddedEngineReason(job: Job): string | undefined {
 export interface PyTorchJob
   extends Pick<
     PyTorchTrainerOptions,
-    'threads' | 'seed' | 'baseFile' | 'exact' | 'verifies' | 'recording' | 'say' | 'mustYield'
+    'threads' | 'seed' | 'baseFile' | 'exact' | 'verifies' | 'recording' | 'privacy' | 'say' | 'mustYield'
   > {
   readonly job: Job;
   readonly sizes: DataSizes;
@@ -59,7 +62,7 @@ export async function pyTorchEngineFor(
   {
     assignment: { job, base, checked },
     sizes,
-    options: { threads, seed = job.seed, recording },
+    options: { threads, seed = job.seed, recording, privacy },
     parameters,
   }: EngineRequest,
   say: (sentence: string) => void,
@@ -69,7 +72,7 @@ export async function pyTorchEngineFor(
     say('loading the base model, which can take a few minutes');
   // The host recomputes verified rounds in float32, and its tolerance does not cover a lower precision.
   const exact = checked === true;
-  const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, recording, say, mustYield };
+  const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, recording, privacy, say, mustYield };
   return createPyTorchEngine(choice, options, parameters);
 }
 

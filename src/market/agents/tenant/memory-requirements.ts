@@ -1,5 +1,7 @@
 /** The memory that a run's order asks of an offer. */
+
 import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../island/core/layout.ts';
+import { minParameterCounts } from '../../../island/core/memory-need.ts';
 import { memoryWorkloadOf } from '../../../island/core/model-cost.ts';
 import { checkpointDiskBytes } from '../../../island/trainer/disk-need.ts';
 import { type LanguageConfig, parametersOf } from '../../../ml/models/model.ts';
@@ -38,7 +40,8 @@ const gigabytes = (bytes: number): number => Math.min(MAX_GB, Math.ceil(bytes / 
 
 /** `acceleratorMemory` binds only offers with a GPU. */
 export function memoryOf(job: Job, parameters: number): { memoryGB: number; acceleratorMemory?: GpuMemory } {
-  const { lora, config, architecture, base } = job.model;
+  const { lora, config, architecture, base, classifier } = job.model;
+  if (classifier !== undefined) return classifierMemoryOf(job);
   const memoryGB = gigabytes((lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters);
   const [isLarge, needsPyTorch] = [parameters >= MIN_QUANTIZED_PARAMETERS, pyTorchReason(job) !== undefined];
   const isFresh = base === undefined && trainsBuiltinModel(job) && architecture !== 'mlp' && architecture !== 'cnn';
@@ -56,6 +59,14 @@ export function memoryOf(job: Job, parameters: number): { memoryGB: number; acce
     memoryGB: lora === undefined ? memoryGB : onCpuGB,
     acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB, plans: plansOf(workload, hostGB) }],
   };
+}
+
+/** The frozen weights in float32, the state of the trained ones, and one example without activation checkpointing. */
+function classifierMemoryOf(job: Job): ReturnType<typeof memoryOf> {
+  const { trained = 0, frozen = 0 } = minParameterCounts(job) ?? {};
+  const { activations, input } = job.model.classifier!;
+  const bytes = 4 * (frozen + activations * (input === 'text' ? job.context : 1)) + FULL_TRAINING_BYTES * trained;
+  return { memoryGB: gigabytes(ISLAND_HOST_BYTES + bytes) };
 }
 
 /** The vocabulary of a new model is not in its job, but follows from its parameter count. */

@@ -25,15 +25,22 @@
       {#if metrics === undefined}{#each warning.split('`') as part, j (j)}{#if j % 2}<code>{part}</code>{:else}{part}{/if}{/each}{:else}{warning}{/if}
     </p>
   {/each}
-  {#if metrics?.task === 'classification'}
-    {@const { accuracy, balancedAccuracy, auc, baseline, classes } = metrics}
+  {#if metrics !== undefined && metrics.task !== 'regression'}
+    {@const { auc, classes } = metrics}
     <div class="figures">
       <Figures
         figures={[
           { name: 'AUC', value: scoreText(auc), note: classes.length > 2 ? 'mean over classes; chance is 0.5' : 'chance is 0.5' },
-          { name: 'Accuracy', value: shareText(accuracy) },
-          { name: 'Majority baseline', value: shareText(baseline.accuracy), note: `always “${baseline.class}”` },
-          { name: 'Balanced accuracy', value: shareText(balancedAccuracy), note: 'mean recall' },
+          ...(metrics.task === 'multi-label'
+            ? [
+                { name: 'Micro F1', value: scoreText(metrics.microF1) },
+                { name: 'Macro F1', value: scoreText(metrics.macroF1), note: 'mean over labels' },
+              ]
+            : [
+                { name: 'Accuracy', value: shareText(metrics.accuracy) },
+                { name: 'Majority baseline', value: shareText(metrics.baseline.accuracy), note: `always “${metrics.baseline.class}”` },
+                { name: 'Balanced accuracy', value: shareText(metrics.balancedAccuracy), note: 'mean recall' },
+              ]),
         ]}
       />
     </div>
@@ -60,7 +67,7 @@
           </tbody>
         </table>
       </Scroll>
-      {#if classes.length <= MAX_MATRIX_CLASSES}
+      {#if metrics.task === 'classification' && classes.length <= MAX_MATRIX_CLASSES}
         <Scroll label="Confusion matrix">
           <table>
             <caption>Confusion matrix</caption>
@@ -80,7 +87,7 @@
             </tbody>
           </table>
         </Scroll>
-      {:else}
+      {:else if metrics.task === 'classification'}
         <div>
           <h3>Most confused classes</h3>
           {#each errorLines(metrics) as line, i (i)}<p>{line}</p>{:else}<p>The model made no errors.</p>{/each}

@@ -18,13 +18,14 @@ from heliotrope.builtin.models.qwen2 import read_qwen2
 from heliotrope.builtin.models.qwen3 import read_qwen3
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.type_check import checked_model
+from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.errors import HelioError
 
 # Llama-style families, by `model_type` in config.json.
 _DECODERS = {"llama": read_llama, "mistral": read_mistral, "qwen2": read_qwen2, "qwen3": read_qwen3}
 
 
-Model = Decoder | Gpt2 | TransformersModel | Mlp | Cnn
+Model = Decoder | Gpt2 | TransformersModel | TaskModel | Mlp | Cnn
 
 
 def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outputs: int) -> Model:
@@ -36,6 +37,8 @@ def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outpu
     :raises HelioError: HELIO-4006 if this version does not support the model
     """
     model = job["model"]
+    if "classifier" in model:
+        return TaskModel(model)
     match model["architecture"]:
         case "mlp":
             return Mlp(shape[0], model.get("hidden", [128]), outputs)

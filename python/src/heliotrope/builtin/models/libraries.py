@@ -22,7 +22,7 @@ def load_library(name: str, purpose: str) -> Any:
     try:
         return importlib.import_module(name)
     except (ImportError, OSError, RuntimeError) as error:
-        package = name.partition(".")[0]
+        package = name.partition(".")[0].replace("PIL", "pillow")
         raise HelioError(
             "HELIO-4006",
             f"Python cannot load {package}, which is needed for {purpose}: {summary_of(error)}.",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 from heliotrope.builtin.models.libraries import load_library, summary_of
@@ -29,9 +29,12 @@ _SPECIAL_FLOATS = [{"__float__": name} for name in ("Infinity", "-Infinity", "Na
 _MIN_VERSION = (5, 27)
 
 
-def safe_config(values: Mapping[str, Any]) -> Any:
-    """The `PretrainedConfig` of a text model.
+def safe_config(
+    values: Mapping[str, Any], types: Container[str] | None = None, title: str = "a causal language model"
+) -> Any:
+    """The `PretrainedConfig` of a model.
 
+    :param types: the accepted model types, which `title` describes; by default `causal_types`
     :raises HelioError: HELIO-4006 for an unknown model type, an invalid config or an old `transformers`
     """
     model_type = str(values.get("model_type"))[:80]
@@ -44,11 +47,11 @@ def safe_config(values: Mapping[str, Any]) -> Any:
             f"Python has {transformers.__version__}.",
             upgrade,
         )
-    if model_type not in causal_types():
+    if model_type not in (causal_types() if types is None else types):
         raise HelioError(
             "HELIO-4006",
             f"The base model has the type {model_type}, which transformers {transformers.__version__} does "
-            "not build as a causal language model.",
+            f"not build as {title}.",
             f"Install the version of Heliotrope that the host has. {upgrade}",
         )
     kind = transformers.CONFIG_MAPPING[model_type]

@@ -1,0 +1,138 @@
+/** What a pretrained model learns to predict from a table: one class, several labels, or numbers. */
+import { isMissing } from '../../formats/cells.ts';
+import { counted, quoted } from '../../formats/problems.ts';
+import type { PredictionTask } from '../examples.ts';
+import { type EncodedTargets, encodeTargets, unknownValue } from '../tables/encode-rows.ts';
+import { isNamedId } from '../tables/identifiers.ts';
+import { inferTargets, MAX_CATEGORIES, type TableRequest } from '../tables/infer-layout.ts';
+import { labelIndexer, labelsOf, labelText, UNKNOWN } from '../tables/labels.ts';
+import type { Column, TableLayout } from '../tables/layout.ts';
+import { listed, requireColumn, type TablePart, unusable } from '../tables/table-parts.ts';
+
+export interface Labels {
+  readonly task: PredictionTask;
+  /** It has no features. With several labels per row, a categorical target holds lists. */
+  readonly layout: TableLayout;
+}
+
+export type LabelRequest = Pick<TableRequest, 'target' | 'columns' | 'decimal' | 'dateOrder' | 'private'> & {
+  readonly task?: PredictionTask | 'auto' | undefined;
+};
+
+/** The name of each output. */
+export function labelNames({ layout: { targets } }: Labels): readonly string[] {
+  return targets[0]!.kind === 'category' ? targets[0]!.values : targets.map(({ name }) => name);
+}
+
+/** The labels of class folders, or of lists. */
+export const labelsNamed = (task: PredictionTask, name: string, values: readonly string[]): Labels => ({
+  task,
+  layout: { version: 2, features: [], targets: [{ name, kind: 'category', values }] },
+});
+
+const cellsOf = (parts: readonly TablePart[], name: string): readonly unknown[] =>
+  parts.flatMap((part) => requireColumn(part, name));
+
+const isList = (cell: unknown): boolean => Array.isArray(cell) || /^\[.*\]$/s.test(labelText(cell));
+
+/** The labels in a list, in its JSON or Python text, or between commas, semicolons or bars. */
+function itemsOf(cell: unknown): readonly string[] {
+  if (Array.isArray(cell)) return cell.map(labelText);
+  const text = labelText(cell);
+  const inQuotes = isList(text) ? [...text.matchAll(/"([^"]*)"|'([^']*)'/g)].map(([, a, b]) => a ?? b!) : [];
+  const items = inQuotes.length > 0 ? inQuotes : isList(text) ? text.slice(1, -1).split(/[,\s]+/) : text.split(/[,;|]/);
+  return items.map((item) => item.trim()).filter((item) => item !== '');
+}
+
+/** @throws HelioError HELIO-1003 if the targets are missing, constant or IDs, or do not fit the task */
+export function inferLabels(
+  parts: readonly TablePart[],
+  request: LabelRequest,
+): Labels & { notices: readonly string[] } {
+  const { target, task = 'auto' } = request;
+  const { file, header } = parts[0]!;
+  const absent = target.find((name) => parts[0]!.column(name) === undefined);
+  if (absent !== undefined)
+    throw unusable(file, `it has no column ${absent} to predict; it has ${listed(header, 20)}`, 'Correct data.target.');
+  const given = cellsOf(parts, target[0]!).filter((cell) => Array.isArray(cell) || !isMissing(cell));
+  const hasLists = task === 'multi-label' || (task === 'auto' && given.length > 0 && given.every(isList));
+  if (target.length === 1 && hasLists) return listLabels(file, target[0]!, given);
+  if (target.length === 1 && task === 'auto' && request.private !== true) refuseIds(file, target[0]!, given);
+  const { layout, notices } = inferTargets(parts, { ...request, task: task === 'multi-label' ? 'regression' : task });
+  if (layout.targets[0]!.kind === 'category')
+    return { task: 'classification', layout, notices: [...notices, ...joinedLabelNotices(layout.targets[0]!)] };
+  const areFlags = target.length > 1 && encodeTargets(parts, layout).targets.every((x) => x === 0 || x === 1);
+  if (task === 'multi-label' && !areFlags)
+    throw unusable(file, `${listed(target)} have values other than 0 and 1`, 'Correct them, or remove model.task.');
+  return areFlags && task !== 'regression'
+    ? { task: 'multi-label', layout, notices: [] }
+    : { task: 'regression', layout, notices };
+}
+
+function listLabels(file: string, name: string, cells: readonly unknown[]): ReturnType<typeof inferLabels> {
+  const lists = cells.map(itemsOf);
+  const values = labelsOf(lists.flat(), false).map((label) => label.name);
+  const areFlags = lists.some((list) => new Set(list).size < list.length) && values.join() === '0,1';
+  if (values.length >= 2 && values.length <= MAX_CATEGORIES && !areFlags)
+    return { ...labelsNamed('multi-label', name, values), notices: [] };
+  throw unusable(
+    file,
+    areFlags
+      ? `${name} holds lists of 0 and 1, which do not name their labels`
+      : `${name} has ${counted(values.length, 'different label')}, but 2 to ${MAX_CATEGORIES} are supported`,
+    'List the names of the labels in each row. Or give each label a column of 0 and 1, and list them in data.target.',
+  );
+}
+
+/** Below this many rows, each may have another label by chance. */
+const MIN_ID_ROWS = 20;
+
+/** A model cannot learn labels that hardly repeat, unless they are quantities. */
+function refuseIds(file: string, name: string, cells: readonly unknown[]): void {
+  const distinct = new Set(cells.map(labelText));
+  const numbers = [...distinct].map(Number).sort((a, b) => a - b);
+  const isCounter = numbers.every((x, i) => x === numbers[0]! + i) && distinct.size === cells.length;
+  const isWords = numbers.every(Number.isNaN) && ![...distinct].every((cell) => /^\W*\d[\d\W]*\w{0,3}$/.test(cell));
+  if (cells.length < MIN_ID_ROWS || 2 * distinct.size <= cells.length || !(isCounter || isWords || isNamedId(name)))
+    return;
+  throw unusable(
+    file,
+    `the label column ${name} looks like IDs or free text: it has ${counted(distinct.size, 'different value')} in ${counted(cells.length, 'row')}, such as ${quoted(cells[0])}`,
+    'Name the column of the labels in data.target. If this is that column, set model.task to classification or regression.',
+  );
+}
+
+/** Warns of classes such as "sports;politics" beside "sports". */
+function joinedLabelNotices({ name, values }: Column & { readonly kind: 'category' }): readonly string[] {
+  const joined = values.find(
+    (each) => itemsOf(each).length > 1 && itemsOf(each).every((item) => values.includes(item)),
+  );
+  return joined === undefined
+    ? []
+    : [`${quoted(joined)} in ${name} is taken as one class. If rows have several labels, set model.task: multi-label.`];
+}
+
+/** An empty list is a row without any of the labels. @throws HelioError HELIO-1003 with the line of an unknown label */
+export function encodeLabels(parts: readonly TablePart[], { task, layout }: Labels): EncodedTargets {
+  const column = layout.targets[0]!;
+  if (task !== 'multi-label') return encodeTargets(parts, layout);
+  if (column.kind === 'number') {
+    const encoded = encodeTargets(parts, layout);
+    if (encoded.targets.every((x) => x === 0 || x === 1)) return encoded;
+    throw unusable(parts[0]!.file, 'its label columns have values other than 0 and 1', 'Correct them.');
+  }
+  const [cells, indexOf, outputs] = [
+    cellsOf(parts, column.name),
+    labelIndexer(column.values, false, true),
+    column.values.length,
+  ];
+  const targets = new Float64Array(cells.length * outputs);
+  for (const [row, cell] of cells.entries())
+    for (const item of itemsOf(cell)) {
+      if (indexOf(item) === UNKNOWN) throw unknownValue(parts, column, cells.with(row, item), row);
+      if (indexOf(item) >= 0) targets[row * outputs + indexOf(item)] = 1;
+    }
+  const empty = cells.filter((cell) => !Array.isArray(cell) && labelText(cell) === '').length;
+  const notices = empty === 0 ? [] : [`${counted(empty, 'row')} with an empty ${column.name} have none of the labels.`];
+  return { rows: [...cells.keys()], targets, outputs, notices };
+}

@@ -1,0 +1,192 @@
+/** Reads the base model and the data of a new classifier, and decides its task, labels and preprocessing. */
+import { withLabeledData } from '../../config/classifier-job.ts';
+import { isDefault } from '../../config/draft.ts';
+import { measureTargets } from '../../data/examples.ts';
+import { isFolder } from '../../data/images/listing.ts';
+import {
+  type InputColumns,
+  type LabeledData,
+  readLabeledFolders,
+  readLabeledIdx,
+  readLabeledTable,
+} from '../../data/labeled/labeled-data.ts';
+import { inferLabels, labelNames } from '../../data/labeled/labels.ts';
+import { textEncoderOf } from '../../data/labeled/text-rows.ts';
+import { listed, openTable } from '../../data/tables/table-parts.ts';
+import {
+  type ClassifierInput,
+  type ClassifierPreparation,
+  imageCacheFolder,
+  splitLabeled,
+} from '../../data-loading/classifier-data.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { splitRuleFor } from '../../data-loading/preparation.ts';
+import { requirePyTorch } from '../../engine-choice/local-devices.ts';
+import { counted } from '../../formats/problems.ts';
+import { placeOfModel } from '../../hub/model.ts';
+import { readClassifierBase } from '../../ml/models/classifier-files.ts';
+import { unusableModel } from '../../ml/models/config-reader.ts';
+import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
+import { type Description, describeClassifier } from '../../ml/pytorch/describe-classifier.ts';
+import type { Classifier } from '../../protocol/run-file/classifier.ts';
+import { heldOutShare } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer, percent } from '../../util/format.ts';
+import { ModelSettingError, SettingError } from '../../util/setting-error.ts';
+import { trainedLayersOf } from './classifier-layers.ts';
+
+export interface ClassifierStart {
+  readonly job: Job;
+  readonly preparation: ClassifierPreparation;
+  readonly data: LabeledData;
+  readonly notices: readonly string[];
+}
+
+/** Most encoders read no more. A pass is only as long as its texts, so a high limit costs short texts nothing. */
+const DEFAULT_CONTEXT = 512;
+const SAMPLED_TEXTS = 2_000;
+
+/** @throws HelioError HELIO-2003 without PyTorch, HELIO-1003 for unusable data, HELIO-3001 for an unusable base */
+export async function startClassifier(
+  draft: Job,
+  dataFolder: string,
+  kind: Classifier['input'],
+): Promise<ClassifierStart> {
+  const job = await withLabeledData(draft, dataFolder, kind);
+  const { columns, data, notices } = await readNewData(job, dataFolder, kind);
+  const [folder, labels] = [placeOfModel(job.model.base!, dataFolder), [...labelNames(data.labels)]];
+  const { config, processorFiles } = readClassifierBase(folder);
+  if (
+    kind === 'images' &&
+    config.pretrained_cfg === undefined &&
+    !Object.hasOwn(processorFiles, 'preprocessor_config.json')
+  )
+    throw unusableModel(
+      folder,
+      'it has no preprocessor_config.json',
+      'Save the processor beside the weights: AutoImageProcessor.from_pretrained("NAME").save_pretrained("FOLDER").',
+    );
+  const description = await describeClassifier({ input: kind, labels: labels.length, config, processorFiles }, () =>
+    requirePyTorch('the run fine-tunes a pretrained classifier', {}, { device: 'cpu' }),
+  );
+  const { positions: _, transform, scaling = { mean: [], deviation: [] }, ...described } = description;
+  const text = kind === 'text' ? textInputOf(job, folder, description, data, columns) : undefined;
+  const input: ClassifierInput = text?.input ?? { kind: 'images', columns, transform: transform! };
+  const classifier = { ...described, input: kind, labels, flop: Math.round(described.flop * (text?.meanTokens ?? 1)) };
+  const { notices: ofLayers, ...trained } = trainedLayersOf(job, classifier);
+  const { base, quantization } = job.model;
+  // A decoder finds the last token of a row by its padding.
+  const padded = text === undefined ? config : { ...config, pad_token_id: config.pad_token_id ?? text.padId };
+  const model = { architecture: 'base', base, task: data.labels.task, ...trained, config: padded, classifier } as const;
+  const split = splitRuleFor(job);
+  return {
+    job: {
+      ...job,
+      model: { ...model, ...(quantization && { quantization }) } as Job['model'],
+      context: text?.input.context ?? job.context,
+    },
+    preparation: {
+      ...{ kind: 'classifier', input, labels: data.labels, outputs: labels.length, scaling, split },
+      shape: input.kind === 'text' ? [input.context + 1] : [3, ...input.transform.crop],
+      ...(data.labels.task === 'regression' && { targetScaling: targetScalingOf(job, data, classifier) }),
+      ...(data.listing && !job.data.private && { listing: data.listing }),
+    },
+    data,
+    notices: [...notices, ...(text?.notices ?? []), ...ofLayers, ...rareClassNotices(job, data)],
+  };
+}
+
+async function readNewData(job: Job, folder: string, kind: InputColumns['kind']) {
+  const { data: named, model } = job;
+  const files = trustedFiles(job, folder);
+  if ('table' in named) {
+    const columns = named.text ?? [named.image!];
+    const parts = await openTable(files, named.target);
+    const { notices, ...labels } = inferLabels(parts, { ...named, task: model.task });
+    const data = await readLabeledTable(parts, { kind, columns }, labels, imageCacheFolder());
+    const read = new Set([...columns, ...named.target].map((name) => name.toLowerCase()));
+    const unused = parts[0]!.header.filter((name) => !read.has(name.toLowerCase()));
+    const choice = `The model reads ${columns.join(' and ')}, and predicts ${listed(named.target)}.`;
+    const rest = ` Not used: ${listed(unused)}. To choose other columns, set data.${kind === 'text' ? 'text' : 'image'} and data.target.`;
+    return { columns, data, notices: [unused.length === 0 ? choice : choice + rest, ...notices] };
+  }
+  if ('size' in named)
+    throw new SettingError(
+      ['data.size'],
+      "data.size is set, but a pretrained model's image processor decides the size, also after training.",
+      "Remove it. For another size, change preprocessor_config.json in a copy of the base model's folder.",
+    );
+  if (model.task === 'regression' || model.task === 'multi-label')
+    throw new SettingError(
+      ['model.task'],
+      `model.task is ${model.task}, but data.images gives each image one class.`,
+      'List the paths of the images and their targets in a table: data.table, data.image and data.target.',
+    );
+  if (files.every(isFolder))
+    return { columns: [], data: await readLabeledFolders(files, imageCacheFolder()), notices: [] };
+  if (files.length === 2) return { columns: [], data: readLabeledIdx(files[0]!, files[1]!), notices: [] };
+  throw new HelioError(
+    'HELIO-1003',
+    `${files[0]} is neither a folder of images nor one of a pair of IDX files.`,
+    'Name a folder with one subfolder of PNG or JPEG images for each class.',
+  );
+}
+
+function textInputOf(
+  job: Job,
+  folder: string,
+  { positions }: Description,
+  data: LabeledData,
+  columns: readonly string[],
+) {
+  const limit = positions || Number.POSITIVE_INFINITY;
+  const context = isDefault(job, 'context') ? Math.min(limit, DEFAULT_CONTEXT) : job.context;
+  if (context > limit)
+    throw new ModelSettingError(
+      ['sequenceLength'],
+      `sequenceLength is ${context}, but the base model supports only ${limit} positions.`,
+      `Set sequenceLength to ${limit} or less.`,
+    );
+  const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
+  const input = { kind: 'text', columns, tokenizerJson, beside, context } as const;
+  const [encode, sampled] = [textEncoderOf(input), Math.min(data.count, SAMPLED_TEXTS)];
+  const lengths = Array.from({ length: sampled }, (_, i) => {
+    const raw = data.inputOf(Math.floor((i * data.count) / sampled));
+    return encode('texts' in raw ? raw.texts : []).tokens;
+  });
+  const long = lengths.filter((tokens) => tokens > context).length;
+  const remedy =
+    context < limit ? ` The model can read ${limit < Infinity ? integer(limit) : 'more'}: raise sequenceLength.` : '';
+  return {
+    input,
+    padId: tokenizer.idOf(tokenizer.special.pad ?? '') ?? tokenizer.endOfTextId,
+    meanTokens: lengths.reduce((sum, tokens) => sum + Math.min(tokens, context), 0) / sampled,
+    notices:
+      long === 0
+        ? []
+        : [`About ${percent(long / sampled)} of the texts are cut to ${integer(context)} tokens.${remedy}`],
+  };
+}
+
+/** The head of a decoder has no bias into which the saved model could take the mean. */
+function targetScalingOf(job: Job, data: LabeledData, { tensors, outputLayer }: Classifier) {
+  const { training } = splitLabeled(data, heldOutShare(job), splitRuleFor(job));
+  const { mean, deviation } = measureTargets(data, training);
+  if (tensors.head?.[`${outputLayer}.bias`] !== undefined) return { mean, deviation };
+  return { mean: mean.map(() => 0), deviation: deviation.map((each, i) => Math.hypot(each, mean[i]!)) };
+}
+
+/** A federation's host has only examples of the classes. */
+function rareClassNotices(job: Job, { labels, targets }: LabeledData): readonly string[] {
+  const names = labelNames(labels);
+  if (job.data.private) return [`Every site receives the names of the labels: ${listed(names)}.`];
+  if (labels.task !== 'classification') return [];
+  const counts = names.map(() => 0);
+  for (const label of targets) counts[Number(label)]!++;
+  const single = names.filter((_, label) => counts[label] === 1);
+  if (single.length === 0) return [];
+  return [
+    `Only one example each for ${counted(single.length, 'label')}: ${listed(single)}. That is too few to learn and validate a class: add examples, or correct a typing error.`,
+  ];
+}

@@ -8,7 +8,7 @@ import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { startCommunity, TEXT } from '../host/community/server.ts';
 import { OFFER } from '../market/world.ts';
-import { violationsIn } from './page-checks.ts';
+import { expectActionsReachable, violationsIn } from './page-checks.ts';
 
 const PASSWORD = 'five quite random words';
 const [PHONE, DESKTOP] = [390, 1280];
@@ -44,6 +44,7 @@ it.skipIf(findChromium() === undefined)(
         expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width);
       }
       expect(await violationsIn(page)).toEqual([]);
+      await expectActionsReachable(page);
     }
 
     await page.goto(server.host.dashboard);

@@ -4,7 +4,7 @@ import type { Page } from 'playwright-core';
 import { expect, onTestFinished } from 'vitest';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import { type Running, start } from '../e2e/command.ts';
-import { violationsIn } from './page-checks.ts';
+import { expectActionsReachable, violationsIn } from './page-checks.ts';
 
 export const SCREENSHOTS = process.env.HELIOTROPE_SCREENSHOTS;
 export const TIMEOUT_MS = 300_000;
@@ -26,6 +26,7 @@ export async function check(page: Page, name: string): Promise<void> {
     expect(await violationsIn(page), name).toEqual([]);
     expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBeLessThanOrEqual(width);
   }
+  await expectActionsReachable(page);
 }
 
 /** Starts `heliotrope provide` with one training thread, and waits for its sign-in link. */

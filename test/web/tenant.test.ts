@@ -9,7 +9,7 @@ import { reasonOf } from '../../web/src/pages/job/text.ts';
 import { Caller, startCommunity, startProvider } from '../host/community/server.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
 import { firstVariants } from '../soak.ts';
-import { expectAccessible } from './page-checks.ts';
+import { expectAccessible, expectActionsReachable } from './page-checks.ts';
 
 it('says when a waiting job expects to continue, unless that time has passed', () => {
   const reason = (state: HostedJob['state'], atS: number | null) =>
@@ -48,6 +48,7 @@ it.skipIf(findChromium() === undefined).each(
       await page.getByRole('button', { name, exact: true }).first().click();
       const dialog = page.getByRole('dialog');
       for (const [label, text] of Object.entries(fields)) await dialog.getByLabel(label).fill(text);
+      await expectActionsReachable(page);
       await dialog.getByRole('button', { name, exact: true }).click();
       await dialog.waitFor({ state: 'hidden' });
     }
@@ -61,6 +62,7 @@ it.skipIf(findChromium() === undefined).each(
     await region('Data')
       .getByText(/Before you upload: .*operator.*providers.*can read your data/)
       .waitFor();
+    await expectActionsReachable(page);
     await page.getByLabel('Upload a folder').setInputFiles(writeTinyBase(path.join(server.folder, 'tiny')));
     await page.getByRole('radio', { name: 'tiny On this server', checked: true }).waitFor();
     await page.getByLabel('Job name').fill('Fahrräder & Co');
@@ -69,8 +71,10 @@ it.skipIf(findChromium() === undefined).each(
     await page.getByLabel('Upload files').setInputFiles(chats);
     await region('Summary').getByText('No offer fits the job now').waitFor();
     await region('Summary').getByText("The machines' work is checked").waitFor();
+    await region('Summary').getByText("The machines' work is checked").click();
     await page.getByLabel('Budget in credits').fill('11');
     await page.getByText('The budget exceeds your credits.').waitFor();
+    await expectActionsReachable(page);
     await page.getByLabel('Budget in credits').fill('4');
     await expectAccessible(page);
     await page.getByRole('button', { name: 'Submit job' }).click();
@@ -116,6 +120,7 @@ it.skipIf(findChromium() === undefined).each(
         .getByText(/^about [\d.]+ credits$/)
         .waitFor();
       expect(await region('Summary').textContent()).toMatch(/Finishes\s*about .*Emissions\s*[\d.]+ g CO₂e/s);
+      await expectActionsReachable(page);
       await page.goBack();
 
       await provider.stop();

@@ -25,6 +25,7 @@
   ];
   /** The pause in typing after which the data are read again. */
   const DEBOUNCE_MS = 400;
+  let summaryPx = $state(0);
 
   // The market page links here with the order that its visitor priced.
   if (router.query.get('on') === 'market') {
@@ -65,7 +66,7 @@
         </section>
       {/each}
     </div>
-    <div class="side"><Summary {form} /></div>
+    <div class="side" bind:offsetHeight={summaryPx} style:--height="{summaryPx}px"><Summary {form} /></div>
   </div>
 {/if}
 
@@ -79,9 +80,8 @@
   }
   .side {
     position: sticky;
-    top: 5rem;
-    max-height: calc(100vh - 6rem);
-    overflow-y: auto;
+    /* A summary that is taller than the window sticks by its lower edge, where the start button is. */
+    top: min(5rem, 100vh - var(--height) - var(--s4));
   }
   section + section {
     margin-top: var(--s6);
@@ -117,7 +117,6 @@
     }
     .side {
       position: static;
-      max-height: none;
     }
     fieldset {
       margin-left: 0;

@@ -1,4 +1,4 @@
-/** Striping one WebSocket over several TCP connections (docs/reference/protocol-extensions.md, "Several streams"). */
+/** Striping one WebSocket over several TCP connections (docs/reference/protocol.md#several-streams). */
 
 /** The name of the HTTP upgrade, and of the header that identifies a stream. */
 export const STREAMS = 'heliotrope-streams';

@@ -34,9 +34,11 @@ export interface Conflict {
   readonly unless?: Capability;
   /** The value of the other feature's key with which the two work together. */
   readonly exceptWith?: string;
+  /** A third feature with which the two work together. */
+  readonly exceptFor?: FeatureId;
 }
 
-type Details = Pick<Conflict, 'reportedIn' | 'unless' | 'exceptWith'>;
+type Details = Pick<Conflict, 'reportedIn' | 'unless' | 'exceptWith' | 'exceptFor'>;
 type Row = Omit<Conflict, 'feature'>;
 
 const row =
@@ -100,6 +102,13 @@ const UNWEIGHTED_RULES = offWith(
   { ...IN_IGNORED_KEYS, exceptWith: 'geometric-median' },
 );
 
+const NOT_FOR_EXAMPLES = [
+  refuses(['packing', 'several-sources', 'mixture'], '{key} applies only to a language model', REMOVE, IN_SCHEMA),
+  refuses('hub-data', 'Hub data sets are read as text or conversations', 'Download the files, and name those.', {
+    reportedIn: 'src/hub/dataset.ts',
+  }),
+];
+
 /** The run-file features behind `canSlice` in `outer/slices.ts`. */
 const WHOLE_FRAGMENTS = [
   'sparse-upload',
@@ -113,7 +122,7 @@ const WHOLE_FRAGMENTS = [
 const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   rl: [
     refuses(
-      ['external', 'classifier'],
+      ['external', 'classifier', 'pretrained-classifier'],
       'reinforcement learning needs a built-in language model and a file of prompts',
       'Write `model: { base: MODEL, lora: { rank: 8 } }` and `data: prompts.jsonl`.',
     ),
@@ -188,10 +197,21 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   ],
 
   classifier: [
-    refuses('fine-tuning', 'only language models have a base', REMOVE, IN_MODEL_SCHEMA),
-    refuses(['packing', 'several-sources', 'mixture'], '{key} applies only to text', REMOVE, IN_SCHEMA),
-    refuses('hub-data', 'Hub data sets are read as text or conversations', 'Download the files, and name those.', {
-      reportedIn: 'src/hub/dataset.ts',
+    refuses('fine-tuning', 'an mlp or cnn starts from random weights', CHOOSE_ONE, IN_MODEL_SCHEMA),
+    ...NOT_FOR_EXAMPLES,
+  ],
+  'pretrained-classifier': [
+    refuses('dpo', 'DPO compares the answers of a model that generates text, and a classifier generates none', REMOVE),
+    refuses('personal', 'only an mlp or cnn can keep its last layer on each island', REMOVE, IN_MODEL_SCHEMA),
+    refuses(
+      'transformers',
+      'a base either generates text or gets a head; every classifier is built by transformers',
+      NONE,
+      { reportedIn: 'src/config/classifier-job.ts' },
+    ),
+    ...NOT_FOR_EXAMPLES,
+    refuses('python-island', 'Python islands do not train pretrained classifiers', USE_FULL_ISLAND, {
+      reportedIn: 'src/coordinator/server/capabilities.ts',
     }),
   ],
 
@@ -326,9 +346,9 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
     refuses(
       'pytorch-engine',
-      'only the embedded engine clips the gradient of each example',
+      'the PyTorch engine clips the gradient of each example only for a pretrained classifier',
       'Use --engine embedded, or let the island choose.',
-      IN_PYTORCH_ENGINE,
+      { ...IN_PYTORCH_ENGINE, exceptFor: 'pretrained-classifier' },
     ),
   ],
 

@@ -294,6 +294,7 @@ export const FEATURES: Readonly<Record<FeatureId, Feature>> = { ...RUN_FEATURES,
 export const IMPLIED: Readonly<Partial<Record<FeatureId, readonly FeatureId[]>>> = {
   external: ['private-data'],
   analytics: ['private-data', 'secure-aggregation'],
+  'pretrained-classifier': ['fine-tuning'],
   transformers: ['fine-tuning'],
   nf4: ['fine-tuning'],
   int8: ['fine-tuning'],

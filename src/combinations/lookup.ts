@@ -18,6 +18,7 @@ export function conflictsOf(job: Job, circumstances: readonly CircumstanceId[] =
   return CONFLICTS.flatMap(({ others, ...conflict }) => {
     const other = settingOf(conflict.feature) === false ? undefined : others.find((id) => settingOf(id) !== false);
     if (other === undefined || settingOf(other) === conflict.exceptWith) return [];
+    if (conflict.exceptFor !== undefined && settingOf(conflict.exceptFor) !== false) return [];
     const fill = (text: string): string => withSetting(text, FEATURES[other], settingOf(other));
     return [{ ...conflict, other, reason: fill(conflict.reason), remedy: fill(conflict.remedy) }];
   });

@@ -58,29 +58,30 @@ export function completed(ids: Features): Features {
     ...(has(...NEEDS_PYTORCH) ? (['pytorch-engine'] as const) : []),
     // Sites that train on their own files open no port.
     ...(hasSites ? (['no-peer-port'] as const) : []),
-    ...(hasSites && has('classifier', 'dpo') ? (['private-examples'] as const) : []),
-    ...(hasSites && !has('classifier', 'external') ? (['private-text'] as const) : []),
+    ...(hasSites && has('classifier', 'pretrained-classifier', 'dpo') ? (['private-examples'] as const) : []),
+    ...(hasSites && !has('classifier', 'pretrained-classifier', 'external') ? (['private-text'] as const) : []),
   ];
   return [...new Set([...all, ...more])];
 }
 
-/** For each feature, the features that refuse it or that turn it off. */
-function partnersBy(isRefusal: boolean): (id: FeatureId) => Features {
+/** Whether one of a run's features refuses a feature, or turns it off. */
+function conflictBy(isRefusal: boolean): (id: FeatureId, ids: Features) => boolean {
   const rows = CONFLICTS.filter(({ outcome }) => (outcome === 'refused') === isRefusal);
   const byFeature = Map.groupBy(rows, ({ feature }) => feature);
-  const partners = new Map([...byFeature].map(([id, own]) => [id, own.flatMap(({ others }) => others)]));
-  return (id) => partners.get(id) ?? [];
+  return (id, ids) =>
+    (byFeature.get(id) ?? []).some(
+      ({ others, exceptFor }) => others.some((other) => ids.includes(other)) && !ids.includes(exceptFor!),
+    );
 }
-const [refusersOf, disablersOf] = [partnersBy(true), partnersBy(false)];
+const [isRefused, isDisabled] = [conflictBy(true), conflictBy(false)];
 
 export const canTrain = (ids: Features): boolean =>
-  !ids.some((id) => refusersOf(id).some((other) => ids.includes(other))) &&
+  !ids.some((id) => isRefused(id, ids)) &&
   // Simulated islands share one trainer.
   !(['simulation', 'embedded-engine', 'pytorch-engine'] as const).every((id) => ids.includes(id));
 
 /** Whether a feature works in a run, and is not turned off or replaced. */
-export const isOn = (id: FeatureId, ids: Features): boolean =>
-  ids.includes(id) && !disablersOf(id).some((other) => ids.includes(other));
+export const isOn = (id: FeatureId, ids: Features): boolean => ids.includes(id) && !isDisabled(id, ids);
 
 const keyOf = (pair: Features): string => pair.toSorted().join(' + ');
 

@@ -11,6 +11,10 @@ export type ExampleId = Exclude<RunFeatureId, 'analytics'>;
 const PLAN = { energy: { plan: { deadline: '2999-01-01T00:00:00Z' } }, stop: { tokens: 1e6 } };
 /** The first island of a simulated and of a hosted run. */
 const SITE_WEIGHTS = { 'home-1': 2, 'site-1': 2 };
+const CLASSIFIER = {
+  ...{ input: 'text', labels: ['a', 'b'], className: 'BertForSequenceClassification', outputLayer: 'classifier' },
+  ...{ tensors: { head: { 'classifier.weight': [2, 8] } }, storedNames: {}, flop: 1, activations: 1 },
+};
 const MUON = { optimizer: 'muon' };
 
 /** The keys that turn each feature on, as the manual describes them. The features that it implies are added. */
@@ -19,6 +23,10 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   rl: { rl: { reward: { kind: 'regex', pattern: '[a-z]' }, groupSize: 4, maxTokens: 4, validationPrompts: 2 } },
   classifier: { model: { architecture: 'mlp', hidden: [8, 8] }, data: { table: 'table.csv', target: 'label' } },
   'fine-tuning': { model: { base: './runs/base', lora: { rank: 2 } } },
+  'pretrained-classifier': {
+    model: { architecture: 'base', config: { model_type: 'bert' }, classifier: CLASSIFIER },
+    data: { table: 'reviews.csv', text: 'text', target: 'label' },
+  },
   transformers: { model: { architecture: 'base', config: { model_type: 'olmo' }, tensors: { weight: [8, 8] } } },
   nf4: { model: { quantization: 'nf4' } },
   int8: { model: { quantization: 'int8' } },
@@ -115,7 +123,8 @@ export function textData(ids: readonly FeatureId[], pathOf: (source: string) => 
 export function runFileWith(features: readonly ExampleId[]): Mapping {
   const ids = withNeeds(features);
   const has = (...some: readonly ExampleId[]): boolean => some.some((id) => ids.includes(id));
-  const isText = has('packing', 'several-sources', 'mixture') || !has('classifier', 'external');
+  const isText =
+    has('packing', 'several-sources', 'mixture') || !has('classifier', 'pretrained-classifier', 'external');
   const isNewLanguageModel = !has('classifier', 'external', 'fine-tuning');
   const plain = {
     ...(isText && {
@@ -141,7 +150,10 @@ export function runFileWith(features: readonly ExampleId[]): Mapping {
 /** The rows of the table among these features and their needs. Unlike a lookup, this reads no run file. */
 export function rowsAmong(features: readonly FeatureId[]): readonly Conflict[] {
   const ids = withNeeds(features);
-  return CONFLICTS.filter(({ feature, others }) => ids.includes(feature) && others.some((id) => ids.includes(id)));
+  return CONFLICTS.filter(
+    ({ feature, others, exceptFor }) =>
+      ids.includes(feature) && others.some((id) => ids.includes(id)) && !ids.includes(exceptFor!),
+  );
 }
 
 export const isAccepted = (features: readonly FeatureId[]): boolean =>

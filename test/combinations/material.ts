@@ -22,7 +22,11 @@ const RECORDS = {
 const recordsFor = (ids: readonly FeatureId[]): keyof typeof RECORDS => (ids.includes('dpo') ? 'pairs' : 'answers');
 
 export const dataFile = (ids: readonly FeatureId[], source: string): string =>
-  ids.includes('classifier') ? `${source}.csv` : `${source}-${recordsFor(ids)}.jsonl`;
+  ids.includes('pretrained-classifier')
+    ? `${source}-reviews.csv`
+    : ids.includes('classifier')
+      ? `${source}.csv`
+      : `${source}-${recordsFor(ids)}.jsonl`;
 
 export function writeData(folder: string, hub: DatasetHub): void {
   const write = (name: string, lines: readonly string[]): void =>
@@ -30,6 +34,9 @@ export function writeData(folder: string, hub: DatasetHub): void {
   for (const [n, source] of SOURCES.entries()) {
     const row = (i: number): string => `${(i % 20) / 10},${(i + n / 10) / 200},${i % 20 < 10 ? 'low' : 'high'}`;
     write(`${source}.csv`, ['x,y,label', ...ROWS.map(row)]);
+    const review = (i: number): string =>
+      `the ${'very '.repeat(i % 5)}film ${n} ${i} was ${i % 2 ? 'great,good' : 'poor,bad'}`;
+    write(`${source}-reviews.csv`, ['text,label', ...ROWS.map(review)]);
     for (const [kind, fields] of Object.entries(RECORDS)) {
       const prompts = ROWS.map((i) => `${source.replace('site-', '')} ${i}`);
       write(
@@ -56,6 +63,7 @@ export async function writeTransformersBase(folder: string): Promise<void> {
 function slicedModel(ids: readonly FeatureId[]): Readonly<Record<string, unknown>> {
   if (ids.includes('external')) return {};
   if (ids.includes('classifier')) return { hidden: [520, 520] };
+  if (ids.includes('pretrained-classifier')) return { lora: { rank: 1_024 } };
   if (ids.includes('transformers')) return { lora: { rank: 336 } };
   return ids.includes('fine-tuning') ? { base: './runs/wide', lora: { rank: 96 } } : { hiddenSize: 160 };
 }
@@ -63,15 +71,17 @@ function slicedModel(ids: readonly FeatureId[]): Readonly<Record<string, unknown
 /** The run file of `examples.ts`, with the data and base of this file. */
 export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<string, unknown>> {
   const has = (id: FeatureId): boolean => ids.includes(id);
-  // The example of a transformers architecture is one that cannot be built.
+  // The examples of a transformers architecture and of a classifier's description cannot be built.
   const examples = ids.filter((id): id is ExampleId => isExample(id) && id !== 'transformers');
   // A data set this small is streamed only on request, and the request is an error where streaming cannot work.
   const onHub = (source: string): string =>
     `hf://datasets/${recordsFor(ids)}/${source}${isOn('streaming', ids) ? '?rowGroups=3&shuffleTokens=1024' : ''}`;
   const pathOf = (source: string): string => (has('hub-data') ? onHub(source) : dataFile(ids, source));
+  const isPretrained = has('pretrained-classifier');
   return [
-    has('external') ? {} : { data: has('classifier') ? { table: pathOf('a') } : textData(ids, pathOf) },
+    has('external') ? {} : { data: has('classifier') || isPretrained ? { table: pathOf('a') } : textData(ids, pathOf) },
     has('transformers') ? { model: { base: './gemma' } } : {},
+    isPretrained ? { model: { base: './bert', config: undefined, classifier: undefined } } : {},
     has('slices') ? { model: slicedModel(ids), outer: { sliceElements: 2 ** 18 } } : {},
     has('market') ? { market: {} } : {},
   ].reduce(merged, runFileWith(examples));

@@ -2,7 +2,7 @@
  * Trains every accepted pair of features and island types, in the runs of `covering.ts`. Simulated runs take virtual time,
  * over slow links. Runs that need PyTorch or real processes are part of the soak.
  */
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
@@ -20,6 +20,7 @@ import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { type LearningWorld, parseWorld } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';
 import { type DatasetHub, startDatasetHub } from '../hub/dataset-hub.ts';
+import { classifierFixture } from '../pytorch/classifier-fixtures.ts';
 import { PYTHON } from '../pytorch/python.ts';
 import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
 import { IS_SOAK } from '../soak.ts';
@@ -163,6 +164,8 @@ for (const { name, ids } of RUNS) {
   const canRun = (IS_SOAK || !isSlow) && hasPrograms;
   it.runIf(canRun)(`${isSlow ? '[soak] ' : ''}${name} trains with ${ids.join(', ')}`, async () => {
     if (ids.includes('transformers')) await writeTransformersBase(folder);
+    else if (ids.includes('pretrained-classifier'))
+      cpSync(classifierFixture('bert'), path.join(folder, 'bert'), { recursive: true });
     else if (ids.includes('slices') && ids.includes('fine-tuning') && !existsSync(path.join(folder, 'runs/wide')))
       await simulate('wide', ['slices']);
     await (isSimulated ? simulate : host)(name, ids);

@@ -18,7 +18,7 @@ const MAX_IMAGE_CHARS = 250_000;
 
 const columnSchema = z.object({
   name: z.string(),
-  kind: z.enum(['number', 'date', 'time', 'category']),
+  kind: z.enum(['number', 'date', 'time', 'category', 'text']),
   /** The categories that the model knows. Empty for other kinds. */
   values: z.array(z.string()),
   /** The mean of the training rows, for a plain number. */

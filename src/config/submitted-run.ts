@@ -68,6 +68,20 @@ function withSharing(file: Written, { islands, handsOver, isElastic, totalSteps 
 }
 
 /**
+ * The paths in a table may lead anywhere on the host. Check a prepared job again, because its base may have been replaced.
+ * @param input what the base reads
+ * @throws HelioError HELIO-1007
+ */
+export function refuseImagePaths({ data, model }: Job, input = model.classifier?.input): void {
+  if (input !== 'images' || 'images' in data) return;
+  throw new HelioError(
+    'HELIO-1007',
+    'The base model reads images, but the data are not a folder of images. A submitted run file cannot make the host open the paths in a table.',
+    'Name a folder with one subfolder of images for each class in data.images, or choose a model for text.',
+  );
+}
+
+/**
  * Parses a submitted run file. The file is untrusted, so its data, base model, weights, tokenizer and tasks must all be
  * inside `roots`. So must the base that an adapter names.
  * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
@@ -116,12 +130,7 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   const expand = (document: unknown): unknown =>
     sharing === undefined ? document : withSharing(document as Written, sharing);
   const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place, expand });
-  if (base !== undefined && !('images' in job.data) && baseKindOf(place(base), '').input === 'images')
-    throw new HelioError(
-      'HELIO-1007',
-      'The base model reads images, and a submitted run file cannot make the host open the paths in a table.',
-      'Name a folder with one subfolder of images for each class in data.images.',
-    );
+  refuseImagePaths(job, base === undefined ? undefined : baseKindOf(place(base), '').input);
   const texts = new Set('paths' in job.data ? allNamedData(job) : []);
   if (job.rl?.heldOut !== undefined) texts.add(job.rl.heldOut);
   // A list shared by all tasks would be stored as YAML aliases, whose number is limited.

@@ -28,6 +28,16 @@ describe('init with class folders', () => {
     expect(readRunFile(out).job).toMatchObject({ data: { images }, model: { architecture: 'cnn' } });
     expect(write.mock.calls.join('')).toContain('Resized 12 images to 8 × 8 pixels.');
   });
+
+  it('fine-tunes the named model, whose path then starts at the run file', async () => {
+    const folder = folderWith(scratch, { ...classesIn('pets'), 'models/tiny/config.json': '{}' });
+    const out = path.join(folder, 'run.yaml');
+    const context = { json: false, runs: path.join(folder, 'runs'), environment: {} };
+    vi.spyOn(process.stdout, 'write').mockImplementation(() => true);
+    await expect(init(folder, { out, model: './tyni' }, context)).rejects.toThrow('is neither a folder nor');
+    await init(path.join(folder, 'pets'), { out, model: path.join(folder, 'models/tiny') }, context);
+    expect(readRunFile(out).job).toMatchObject({ data: { images: './pets' }, model: { base: './models/tiny' } });
+  });
 });
 
 describe('a run file that names only a folder', () => {

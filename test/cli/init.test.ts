@@ -245,3 +245,51 @@ it.each([
   expect(outerNotices({ ...job, stop: { steps: 157 } })).toEqual([]);
   expect(outerNotices(job)).toEqual([]);
 });
+
+describe('init on labelled texts', () => {
+  const sentence = (index: number): string => passage(index, 80).replace(/[^a-z]+/gi, ' ');
+  const csv = (header: string, row: (index: number) => readonly unknown[]): string =>
+    [header, ...Array.from({ length: 60 }, (_, index) => row(index).join())].join('\n');
+  const REVIEWS = csv('text,label', (i) => [sentence(i), i % 2]);
+  const REMARKS = csv('comment,age,class', (i) => [sentence(i), 20 + (i % 7) / 2, i % 2]);
+  const BERT = { base: 'hf://answerdotai/ModernBERT-base' };
+
+  it.each([
+    ['a.csv', REVIEWS, { text: ['text'], target: ['label'] }],
+    ['a.csv', csv('Beschwerde,Abteilung', (i) => [sentence(i), 'ab'[i % 2]]), { text: ['Beschwerde'] }],
+    [
+      'a.csv',
+      csv('premise,hypothesis,label', (i) => [sentence(i), sentence(i + 1), i % 3]),
+      { text: ['premise', 'hypothesis'] },
+    ],
+    ['a.jsonl', jsonLines((i) => ({ text: passage(i), label: i % 2 })), { table: ['./a.jsonl'], text: ['text'] }],
+  ])('fine-tunes an encoder (case %#)', async (name, content, data) => {
+    const { job, printed } = await initIn(folderWith({ [name]: content }));
+    expect(job).toMatchObject({ data, model: BERT });
+    expect(printed).toContain('Training needs PyTorch');
+  });
+
+  it('fine-tunes an image model on a table of paths', async () => {
+    const { job } = await initIn(folderWith({ 'a.csv': csv('file,label', (i) => [`scans/${i}.png`, i % 2]) }));
+    expect(job).toMatchObject({ data: { image: 'file' }, model: { base: 'hf://microsoft/resnet-50' } });
+  });
+
+  it('leaves measurements with remarks, and categories of two words, to a multilayer perceptron', async () => {
+    for (const table of [REMARKS, csv('city,label', (i) => [i % 3 ? 'New York' : 'San Jose', i % 2])])
+      expect((await initIn(folderWith({ 'a.csv': table }))).job.model.architecture).toBe('mlp');
+  });
+
+  it.each([
+    [{ 'a.csv': REMARKS }, { text: ['comment'], target: ['class'] }],
+    [{ 'a.txt': passage(0, 9_000) }, { paths: ['./a.txt'] }],
+  ])('uses the named model (case %#)', async (files, data) => {
+    const { job } = await initIn(folderWith(files), { model: 'owner/name' });
+    expect(job).toMatchObject({ data, model: { base: 'hf://owner/name' } });
+  });
+
+  it('refuses labels that are IDs, and a named model for a table of numbers', async () => {
+    const ids = csv('text,label', (i) => [sentence(i), i]);
+    await expect(initIn(folderWith({ 'a.csv': ids }))).rejects.toThrow('looks like IDs');
+    await expect(initIn(folderWith({ 'a.csv': IRIS }), { model: 'owner/name' })).rejects.toThrow('holds sentences');
+  });
+});

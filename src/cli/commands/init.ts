@@ -2,12 +2,13 @@ import { existsSync, lstatSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import { type DataSet, type FoundData, findData } from '../../config/draft/find-data.ts';
-import { draftRunFile, needsBase, quoted } from '../../config/draft/run-file-text.ts';
+import { draftRunFile, quoted } from '../../config/draft/run-file-text.ts';
 import { runNameOf } from '../../config/draft/run-name.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { openJobCorpus } from '../../data-loading/job-data.ts';
 import { readOptionsOf } from '../../data-loading/preparation.ts';
+import { hubModelOf, hubNameOf } from '../../hub/model.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
@@ -19,6 +20,7 @@ export interface InitOptions {
   readonly out: string;
   readonly kind?: DataKind;
   readonly target?: string;
+  readonly model?: string;
 }
 
 /** Larger text is not checked, because checking trains a tokenizer. */
@@ -31,13 +33,14 @@ export function registerInit({ command, finish, context }: Registrar): void {
   command(
     'init [data]',
     'write a commented run file for the data in a folder or file; default: the current folder',
-    '  heliotrope init\n  heliotrope init ./patients.csv --target diagnosis --out patients.yaml',
+    '  heliotrope init\n  heliotrope init ./patients.csv --target diagnosis --out patients.yaml\n  heliotrope init ./xrays --model microsoft/resnet-50',
   )
     .option('--out <file>', 'run file to write; an existing file is never replaced', 'run.yaml')
     .addOption(
       new Option('--kind <kind>', 'kind of data to use in a mixed folder; default: the largest').choices(DATA_KINDS),
     )
     .option('--target <column>', 'table column to predict; default: inferred from the table')
+    .option('--model <model>', 'pretrained model to fine-tune: a name on the Hugging Face Hub, or a folder')
     .action(async (data: string | undefined, options: InitOptions) => finish(await init(data, options, context())));
 }
 
@@ -61,7 +64,7 @@ export async function init(named: string | undefined, options: InitOptions, cont
   );
   const set = chooseSet(found, place, options);
   const others = found.sets.filter((other) => other !== set);
-  const { text, notes } = await checkedDraft(set, others, file, runNameOf(place), options.target);
+  const { text, notes } = await checkedDraft(set, others, file, runNameOf(place), options);
   writeFileSync(file, text, { flag: 'wx' });
   if (context.json) {
     printJson({ file, data: set, notes, otherData: others, skipped: found.skipped });
@@ -97,9 +100,22 @@ function chooseSet(found: FoundData, place: string, { kind, target }: InitOption
 }
 
 /** Drafts the run file, and validates it with the checks that `train` makes before it starts. */
-async function checkedDraft(set: DataSet, others: readonly DataSet[], file: string, name: string, target?: string) {
+async function checkedDraft(
+  set: DataSet,
+  others: readonly DataSet[],
+  file: string,
+  name: string,
+  { target, model }: InitOptions,
+) {
+  const base = model !== undefined && existsSync(model) ? path.resolve(model) : model;
+  if (base !== undefined && !existsSync(base) && (hubNameOf(base) ?? hubModelOf(base)) === undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      `--model ${model} is neither a folder nor the name of a model on the Hugging Face Hub.`,
+      'Correct the path, or name a model such as answerdotai/ModernBERT-base.',
+    );
   try {
-    const draft = await draftRunFile(set, file, name, target);
+    const draft = await draftRunFile(set, file, name, target, base);
     const job = resolveRunFile(draft.text, file, path.dirname(file));
     // A full check of a fine-tune would download the base model, so its records are only read.
     if (set.hasPrompts === true && set.bytes <= MAX_CHECKED_TEXT_BYTES) {
@@ -110,7 +126,7 @@ async function checkedDraft(set: DataSet, others: readonly DataSet[], file: stri
       );
       for (const part of [training, validation]) Array.from(part.documents());
     }
-    const isCheckable = !needsBase(set) && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
+    const isCheckable = job.model.base === undefined && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
     const isImageFolder = set.kind === 'images' && set.files.length === 1;
     if (!isCheckable || (isImageFolder && set.bytes > MAX_CHECKED_IMAGE_BYTES)) return draft;
     const { notices } = await prepareRun(job, path.dirname(file));

@@ -353,7 +353,11 @@ async function checkOwnData(offer: RunOffer, { data }: ReviewOptions, context: C
   }
   // Fails with the same errors as `join` if the data cannot be trained on.
   const { rows, notices = [] } = await openOwnExamples(withOwnData(job, files), preparation, files);
-  const form = preparation.kind === 'table' ? 'with the columns' : 'with the size and classes';
+  const form = {
+    table: 'with the columns',
+    images: 'with the size and classes',
+    classifier: 'with the inputs and labels',
+  }[preparation.kind];
   if (!context.json) print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, ${form} that the run reads`);
   if (!context.json) for (const notice of notices) print(sanitized(notice));
   return { examples: rows.length, columns, notices };

@@ -12,19 +12,22 @@ import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { TABLE_INNER } from '../defaults/table-defaults.ts';
 import { MIN_TUNED_ROWS } from '../defaults/table-size-defaults.ts';
 import type { DataSet } from './find-data.ts';
+import { type LabeledColumns, labeledColumnsOf } from './labeled-set.ts';
 
 export interface RunFileDraft {
   readonly text: string;
   /** Guesses and conditions that the user should check. */
   readonly notes: readonly string[];
+  /** What the run's pretrained classifier reads, if it has one. */
+  readonly classifier?: LabeledColumns['input'] | undefined;
 }
 
-interface Section {
+interface Section extends Omit<RunFileDraft, 'text'> {
   readonly lines: readonly string[];
-  readonly notes: readonly string[];
 }
 
 export const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
+const CLASSIFIER_BASES = { text: 'answerdotai/ModernBERT-base', images: 'microsoft/resnet-50' } as const;
 /** With more text files than this, the run file lists globs instead, provided that they match no other file. */
 const MAX_LISTED_FILES = 12;
 /** The limit of `data.paths` and `data.table`. */
@@ -46,14 +49,19 @@ const clamp = (value: number, min: number, max: number): number => Math.max(min,
 /**
  * @param file the run file's absolute path; paths in it are relative to its folder
  * @param target the column of a table to predict; guessed when undefined
+ * @param base the model to fine-tune: a name on the Hub, or an absolute path
  * @throws HelioError HELIO-1003 when a table cannot be read
  */
-export async function draftRunFile(set: DataSet, file: string, name: string, target?: string): Promise<RunFileDraft> {
+export async function draftRunFile(
+  set: DataSet,
+  file: string,
+  name: string,
+  target?: string,
+  base?: string,
+): Promise<RunFileDraft> {
   const folder = path.dirname(file);
-  const { lines, notes } =
-    set.kind === 'table'
-      ? await tableSection(set, folder, target)
-      : (needsBase(set) ? fineTuneSection : set.kind === 'text' ? textSection : imageSection)(set, folder);
+  const named = base !== undefined && path.isAbsolute(base) ? relativePath(folder, base) : base;
+  const { lines, ...rest } = await sectionOf(set, folder, target, named);
   const header = [
     `# yaml-language-server: $schema=${pathToFileURL(path.join(PACKAGE_FOLDER, 'schema/run.schema.json'))}`,
     '# Written by `heliotrope init`. Keys that are left out have defaults; the schema above describes them all.',
@@ -63,7 +71,16 @@ export async function draftRunFile(set: DataSet, file: string, name: string, tar
     '',
     `# ${set.shape === undefined ? count(set.files.length, 'file') : count(set.shape[0]!, 'image')}, ${bytes(set.bytes)}. Paths are relative to this file.`,
   ];
-  return { text: `${[...header, ...lines].join('\n')}\n`, notes };
+  return { text: `${[...header, ...lines].join('\n')}\n`, ...rest };
+}
+
+async function sectionOf(set: DataSet, folder: string, target?: string, base?: string): Promise<Section> {
+  const labeled = await labeledColumnsOf(set, target, base !== undefined);
+  if (labeled !== undefined) return labeledSection(set, folder, labeled, base);
+  if (set.kind === 'table') return tableSection(set, folder, target);
+  if (set.kind === 'images')
+    return base === undefined ? imageSection(set, folder) : classifierSection(imageLines(set, folder), 'images', base);
+  return base === undefined && !needsBase(set) ? textSection(set, folder) : fineTuneSection(set, folder, base);
 }
 
 /** With a leading dot, so that no name is read as a URL. */
@@ -141,14 +158,14 @@ function textSection(set: DataSet, folder: string): Section {
   };
 }
 
-function fineTuneSection(set: DataSet, folder: string): Section {
+function fineTuneSection(set: DataSet, folder: string, base?: string): Section {
   return {
     lines: [
       ...corpusLines(set, folder),
       '',
-      '# The instruction-tuned model to fine-tune: a name on the Hugging Face Hub, or a folder.',
+      `# The ${needsBase(set) ? 'instruction-tuned ' : ''}model to fine-tune: a name on the Hugging Face Hub, or a folder.`,
       'model:',
-      `  base: ${CHAT_MODEL}`,
+      `  base: ${base === undefined ? CHAT_MODEL : quoted(base)}`,
       '  lora: { rank: 8, alpha: 16 } # remove this line to train all weights',
       '',
       '# `train` chooses these settings from the records and this machine, and prints them. To set one, uncomment it.',
@@ -162,9 +179,47 @@ function fineTuneSection(set: DataSet, folder: string): Section {
       ...(set.files.some(isTableFile)
         ? ['The rows are read as training records. To predict a column instead, use --target.']
         : []),
-      `Training downloads ${CHAT_MODEL} (270 MB) from the Hugging Face Hub.`,
+      ...(base === undefined ? [`Training downloads ${CHAT_MODEL} (270 MB) from the Hugging Face Hub.`] : []),
     ],
   };
+}
+
+function classifierSection(data: readonly string[], input: LabeledColumns['input'], base?: string): Section {
+  return {
+    lines: [
+      ...data,
+      '',
+      '# The pretrained model that gets a new head: a name on the Hugging Face Hub, or a folder.',
+      `model: ${quoted(base ?? CLASSIFIER_BASES[input])}`,
+      '',
+      '# `train` chooses the task, the trained layers and these settings, and prints them. To set one, uncomment it.',
+      '# stop: { epochs: 3 } # passes over the data',
+      '# batchSize: 16 # examples per step and island',
+      '# islands: 1 # by default, one per device',
+    ],
+    notes: [
+      base === undefined
+        ? `Training needs PyTorch, and downloads ${CLASSIFIER_BASES[input]} from the Hugging Face Hub. For another model, change \`model\`.`
+        : 'Training needs PyTorch.',
+    ],
+    classifier: input,
+  };
+}
+
+function labeledSection(set: DataSet, folder: string, labeled: LabeledColumns, base?: string): Section {
+  const { input, columns, target } = labeled;
+  const [key, names] = [input === 'text' ? 'text' : 'image', columns.map(quoted)];
+  const paths = (files: readonly string[]): string[] => files.map((file) => relativePath(folder, file));
+  const data = [
+    'data:',
+    ...pathList('table', paths(set.files)),
+    `  ${key}: ${names.length === 1 ? names[0] : `[${names.join(', ')}]`} # what the model reads`,
+    `  target: ${quoted(target)} # the column to predict`,
+    ...(set.validation === undefined ? [] : pathList('validation', paths(set.validation))),
+  ];
+  const section = classifierSection(data, input, base);
+  const choice = `The model reads ${names.join(' and ')}, and predicts ${quoted(target)}. For other columns, change data.${key} and data.target.`;
+  return { ...section, notes: [choice, ...section.notes] };
 }
 
 /** Settings for a table or images, with about twenty epochs. */
@@ -224,18 +279,24 @@ async function tableSection(set: DataSet, folder: string, named: string | undefi
   };
 }
 
-function imageSection({ files, shape = [] }: DataSet, folder: string): Section {
+const imageLines = ({ files }: DataSet, folder: string): readonly string[] => [
+  'data:',
+  `  images: ${quoted(relativePath(folder, files[0]!))}`,
+  ...(files[1] === undefined ? [] : [`  labels: ${quoted(relativePath(folder, files[1]))}`]),
+];
+
+function imageSection(set: DataSet, folder: string): Section {
+  const { files, shape = [] } = set;
   const examples = shape[0]!;
   // Each CNN stage halves the image's height and width. The images of a folder are resized to fit.
   const sides = shape.slice(1).slice(-2);
   const stages = [16, 32].filter((_, stage) => sides.every((side) => side % 2 ** (stage + 1) === 0));
   return {
     lines: [
-      'data:',
-      `  images: ${quoted(relativePath(folder, files[0]!))}`,
-      files[1] === undefined
-        ? '  # Each subfolder is a class. To choose the size that images are resized to: size: 64'
-        : `  labels: ${quoted(relativePath(folder, files[1]))}`,
+      ...imageLines(set, folder),
+      ...(files[1] === undefined
+        ? ['  # Each subfolder is a class. To choose the size that images are resized to: size: 64']
+        : []),
       heldOutLine(examples),
       '',
       ...(stages.length === 0
@@ -249,6 +310,8 @@ function imageSection({ files, shape = [] }: DataSet, folder: string): Section {
           ]),
       ...exampleLines(examples),
     ],
-    notes: [],
+    notes: [
+      `The model starts from random weights. For photos, a pretrained one is usually more accurate: add --model ${CLASSIFIER_BASES.images}.`,
+    ],
   };
 }

@@ -31,6 +31,11 @@ export const SERVER_FAULTS: Readonly<Partial<Record<string, Partial<Explanation>
   'HELIO-7004': { what: "The server's ledger is damaged.", remedy: REPORT },
 } satisfies Partial<Record<ErrorCode, Partial<Explanation>>>;
 
+const NO_PYTORCH: Explanation = {
+  what: 'This model needs PyTorch on the server, where it is missing or does not work.',
+  remedy: "Ask the server's operator to install it.",
+};
+
 /** Stands in if a remedy has only advice for the operator. */
 const TENANT_REMEDIES: Readonly<Partial<Record<string, string>>> = {
   'HELIO-1007': "Correct the path, which starts at the run file's folder. `heliotrope runs files` lists your uploads.",
@@ -92,6 +97,7 @@ export function forTenant(
   { code, what, remedy }: Explanation & { readonly code: string },
   { isOfRunFile = false } = {},
 ): Explanation {
+  if (code === 'HELIO-2003' && /heliotrope pytorch install|HELIOTROPE_PYTHON/.test(remedy)) return NO_PYTORCH;
   const fixed = isOfRunFile && code === 'HELIO-3001' ? undefined : FIXED_REMEDIES[code];
   return {
     what: tenantNoticeOf(what),

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Example, Prediction } from '../../api-schemas/inference.ts';
-import type { TableLayout } from '../../data/tables/layout.ts';
+import type { ExamplePreparation } from '../../data-loading/run-data.ts';
 import { predictFiles, readPreparation } from '../../predict/predict-files.ts';
 import { interpret, predictedNames } from '../../predict/predictions.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -24,8 +24,9 @@ export async function predictExample(
   try {
     const folder = await modelFolder(weights, scratch, spare);
     const preparation = readPreparation(folder);
-    if ('row' in example && preparation.kind === 'table') writeFileSync(place, csvOf(example.row, preparation.layout));
-    else if ('image' in example && preparation.kind === 'images') writeFileSync(place, example.image, 'base64');
+    const form = rowFormOf(preparation);
+    if ('row' in example && form !== undefined) writeFileSync(place, csvOf(example.row, form));
+    else if ('image' in example && form === undefined) writeFileSync(place, example.image, 'base64');
     else throw new HelioError('HELIO-1003', `This model does not take ${subject}.`, 'See the route /inference.');
     const { task, rows } = await predictFiles(folder, [place], undefined, 1).catch((error: unknown) => {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-1003') throw error;
@@ -39,7 +40,7 @@ export async function predictExample(
     if (outputs === undefined)
       throw new HelioError('HELIO-1003', `No prediction: ${warning ?? 'the row is empty'}.`, 'Check the values.');
     const { values, probabilities } = interpret(task, outputs);
-    const classes = task.kind === 'classification' ? task.classes : [];
+    const classes = 'classes' in task ? task.classes : [];
     return {
       values: predictedNames(task).map((target, i) => ({ target, value: values[i]! })),
       probabilities: classes
@@ -52,9 +53,23 @@ export async function predictExample(
   }
 }
 
-/** A table of one row, with the separator of the training data so that its decimal mark applies. */
-function csvOf(row: Readonly<Record<string, string>>, { features, format }: TableLayout): string {
+interface RowForm {
+  readonly names: readonly string[];
+  readonly separator?: string | undefined;
+}
+
+/** Undefined if the model reads images. */
+function rowFormOf(preparation: ExamplePreparation): RowForm | undefined {
+  if (preparation.kind === 'images') return undefined;
+  if (preparation.kind === 'classifier')
+    return preparation.input.kind === 'text' ? { names: preparation.input.columns } : undefined;
+  const { features, format } = preparation.layout;
   const names = features.filter((column) => !('indicates' in column)).map(({ name }) => name);
+  return { names, separator: format?.separator };
+}
+
+/** A table of one row, with the separator of the training data so that its decimal mark applies. */
+function csvOf(row: Readonly<Record<string, string>>, { names, separator = ',' }: RowForm): string {
   const unknown = Object.keys(row).find((name) => !names.includes(name));
   if (unknown !== undefined)
     throw new HelioError('HELIO-1003', `The model has no input ${JSON.stringify(unknown)}.`, 'Remove that column.');
@@ -62,6 +77,6 @@ function csvOf(row: Readonly<Record<string, string>>, { features, format }: Tabl
   if (cells.every((cell) => cell.trim() === ''))
     throw new HelioError('HELIO-1003', 'The row is empty.', 'Enter at least one value.');
   const line = (texts: readonly string[]): string =>
-    `${texts.map((text) => `"${text.replaceAll('"', '""')}"`).join(format?.separator ?? ',')}\n`;
+    `${texts.map((text) => `"${text.replaceAll('"', '""')}"`).join(separator)}\n`;
   return line(names) + line(cells);
 }

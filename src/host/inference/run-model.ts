@@ -33,6 +33,12 @@ const isLanguageRun = ({ folder, job }: RunSource): boolean =>
 export function inputOf(source: RunSource): Inference['input'] {
   const { job, folder } = source;
   if (!trainsBuiltinModel(job) || job.model.personal !== undefined) return null;
+  // Not from its preparation, which has a whole tokenizer.
+  if (job.model.classifier !== undefined) {
+    const names = ('text' in job.data && job.data.text) || [];
+    const columns = names.map((name): InputColumn => ({ name, kind: 'text', values: [], mean: null }));
+    return job.model.classifier.input === 'text' ? { kind: 'table', columns } : { kind: 'images' };
+  }
   if (isLanguageRun(source)) {
     const { chat, prompt = '' } = job.sample;
     return { kind: chat === true ? 'chat' : 'text', prompt, isPretrained: job.model.base !== undefined };
@@ -58,7 +64,8 @@ export const adapterFolder = (folder: string): string | undefined =>
 /** The export formats that apply to the final model. */
 export function formatsOf(source: RunSource): DownloadFormat[] {
   // GGUF and ONNX files are written only for the embedded engine's families.
-  const isEmbedded = runKindOf(source.job).name !== 'external' && source.job.model.tensors === undefined;
+  const { tensors, classifier } = source.job.model;
+  const isEmbedded = runKindOf(source.job).name !== 'external' && (tensors ?? classifier) === undefined;
   return [
     'hf',
     ...(isEmbedded && isLanguageRun(source) ? (['gguf', 'gguf-q8_0'] as const) : []),

@@ -303,7 +303,8 @@ async function entriesOf(folder: string): Promise<readonly DataEntry[]> {
     if (found?.isFile())
       entries.push({ folder, name, kind: 'file', bytes: found.size, modifiedAtS: found.mtimeMs / 1000 });
     if (!found?.isDirectory()) continue;
-    const isModel = ['config.json', 'tokenizer.json'].every((file) => existsSync(path.join(folder, name, file)));
+    const has = (file: string): boolean => existsSync(path.join(folder, name, file));
+    const isModel = has('config.json') && (has('tokenizer.json') || has('preprocessor_config.json'));
     entries.push({ folder, name, kind: isModel ? 'model' : 'folder', bytes: null });
   }
   return entries;

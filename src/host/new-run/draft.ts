@@ -31,7 +31,7 @@ export type DraftOptions = DraftRequest & { readonly isJob?: true };
 
 /** The keys of a drafted run file that a request can change. */
 interface Drafted {
-  readonly model: object;
+  readonly model: object | string;
   readonly sequenceLength?: number;
   readonly batchSize?: number;
   readonly inner?: object;
@@ -55,23 +55,34 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
     if (skipped[0]?.file === place) await readAlone(place);
     throw new HelioError('HELIO-1003', reasons.join(' ') || `${place} has no training data.`, FORMATS);
   }
-  const target = set.kind === 'table' ? request.target : undefined;
-  const isLanguage = set.kind === 'text' || set.kind === 'conversations';
-  const isFineTune = isLanguage && request.base !== undefined;
+  const imageBase = set.kind === 'images' ? request.classifier?.images : undefined;
   // A new model reads prompts and answers like any text.
-  const data = isFineTune ? set : { ...set, hasPrompts: false };
-  const drafted: Drafted = parse((await draftRunFile(data, path.join(from, 'run.yaml'), request.name, target)).text);
+  const data = request.base === undefined ? { ...set, hasPrompts: false } : set;
+  const { text, classifier } = await draftRunFile(
+    data,
+    path.join(from, 'run.yaml'),
+    request.name,
+    request.target,
+    imageBase,
+  );
+  const drafted: Drafted = parse(text);
+  const isText = set.kind === 'text' || set.kind === 'conversations';
+  const isLanguage = isText && classifier === undefined;
+  const languageBase = isText ? request.base : undefined;
+  const base = classifier ? (request.classifier?.[classifier] ?? languageBase ?? String(drafted.model)) : languageBase;
+  const isFineTune = base !== undefined;
   const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune ? await fineTuneIslands(request) : drafted;
   const { islands = usual.islands, epochs, batch = drafted.batchSize, learningRate } = request;
   // With one island, the total is written with the more familiar key.
   const { steps = islands === 1 ? request.totalSteps : undefined } = request;
   const totalSteps = steps === request.totalSteps && islands === 1 ? undefined : request.totalSteps;
-  const { base, isJob } = request;
-  const isElsewhere = isJob === true && base !== undefined && !base.startsWith(from + path.sep);
-  const shown = isElsewhere ? { ...request, base: withRootName(base, roots) } : request;
+  const named = base?.startsWith(from + path.sep)
+    ? `./${portablePath(path.relative(from, base))}`
+    : base && (request.isJob === true ? withRootName(base, roots) : base);
   const file = {
     ...drafted,
-    ...(isLanguage ? languageSettings(shown, set, drafted, from) : {}),
+    ...(isLanguage ? languageSettings({ ...request, base: named }, set, drafted) : {}),
+    ...(classifier && { model: request.lora ? named : { base: named } }),
     batchSize: batch,
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,
@@ -79,7 +90,8 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
     ...(request.restrictTo !== undefined && { market: { restrictTo: request.restrictTo } }),
   };
   return {
-    kind: set.kind,
+    kind: classifier === 'text' ? 'table' : set.kind,
+    classifier: set.kind === 'images' ? 'images' : classifier,
     file: stringify(file, { lineWidth: 0 }),
     from,
     notices: [
@@ -107,7 +119,7 @@ async function readAlone(file: string): Promise<void> {
   }
 }
 
-function languageSettings({ base, lora, size, context }: DraftRequest, set: DataSet, drafted: Drafted, from: string) {
+function languageSettings({ base, lora, size, context }: DraftRequest, set: DataSet, drafted: Drafted) {
   if (base === undefined) {
     if (set.kind === 'conversations')
       throw new HelioError(
@@ -115,11 +127,10 @@ function languageSettings({ base, lora, size, context }: DraftRequest, set: Data
         'Conversations need a chat template, which a new model does not have.',
         'Choose an instruction-tuned base model.',
       );
-    return { model: { ...drafted.model, ...SIZES[size] }, sequenceLength: context ?? drafted.sequenceLength };
+    return { model: { ...Object(drafted.model), ...SIZES[size] }, sequenceLength: context ?? drafted.sequenceLength };
   }
-  const named = base.startsWith(from + path.sep) ? `./${portablePath(path.relative(from, base))}` : base;
   return {
-    model: { base: named, lora: lora ? { rank: 8, alpha: 16 } : undefined },
+    model: { base, lora: lora ? { rank: 8, alpha: 16 } : undefined },
     // Records decide their own length. Plain text may be too short to fill the default context.
     sequenceLength: context ?? (set.files.every((file) => PLAIN_TEXT.test(file)) ? drafted.sequenceLength : undefined),
   };

@@ -1,12 +1,18 @@
 /** Reads a job's data with the readers that train on them, and describes the first examples. */
 
 import { atSettingLine } from '../../config/checks/setting-lines.ts';
-import { openTable } from '../../data/tables/table-parts.ts';
+import { refuseImagePaths } from '../../config/submitted-run.ts';
+import type { ExampleSet } from '../../data/examples.ts';
+import { cellText } from '../../data/labeled/columns.ts';
+import { labelNames } from '../../data/labeled/labels.ts';
+import { openTable, type TablePart } from '../../data/tables/table-parts.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { MASKED } from '../../data/token-stream.ts';
+import { type ClassifierPreparation, readClassifierExamples } from '../../data-loading/classifier-data.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
-import { classesOf, type ImagePreparation, imageFormatOf } from '../../data-loading/image-data.ts';
+import { classesOf, imageFormatOf } from '../../data-loading/image-data.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
+import { foldName } from '../../formats/cells.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
@@ -19,6 +25,7 @@ import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { describeTokens, firstDocuments } from '../../run/views/record-preview.ts';
 import { plannedStepsOf } from '../../run/views/work.ts';
 import { HelioError } from '../../util/errors.ts';
+import { count } from '../../util/format.ts';
 import type { Preview, Sample } from './schema.ts';
 
 const DOCUMENTS = 5;
@@ -54,6 +61,7 @@ export async function previewOf(submitted: Job, source?: string): Promise<Previe
 
 export async function previewOfRun(run: BuiltinRun, source?: string): Promise<Preview> {
   const { job, targets } = run;
+  refuseImagePaths(job);
   const { islands, batch, context, stop } = job;
   const totalSteps = plannedStepsOf(job);
   return {
@@ -88,13 +96,19 @@ async function promptSample(run: BuiltinRun): Promise<Sample | undefined> {
 async function sampleOf(run: BuiltinRun): Promise<Sample> {
   const { job, preparation, tokenizer, readings = [] } = run;
   const files = trustedFiles(job, '/');
-  if (preparation.kind === 'images') return imageSample(job, files, preparation);
+  if (preparation.kind === 'classifier') return classifierSample(files, preparation);
+  if (preparation.kind === 'images') {
+    const { channels, height, width } = imageFormatOf(preparation);
+    const { set } = await readExamples(job, files, preparation);
+    return imageSample(set, classesOf(preparation), [channels, height, width]);
+  }
   if (preparation.kind === 'table') {
     const targets = preparation.layout.targets.map(({ name }) => name);
     const [part] = await openTable(files.slice(0, 1), targets);
-    const examplesOf = (name: string) =>
-      (part!.column(name) ?? []).slice(0, EXAMPLE_CELLS).map((cell) => String(cell ?? '').slice(0, MAX_CELL_CHARS));
-    return { kind: 'table', columns: readings.map((column) => ({ ...column, examples: examplesOf(column.name) })) };
+    return {
+      kind: 'table',
+      columns: readings.map((column) => ({ ...column, examples: examplesOf(part!, column.name) })),
+    };
   }
   const first = await firstDocuments(run, DOCUMENTS);
   const kind = first.some(({ conversation }) => conversation !== undefined) ? 'conversations' : 'text';
@@ -107,18 +121,45 @@ async function sampleOf(run: BuiltinRun): Promise<Sample> {
   return { kind, documents };
 }
 
-async function imageSample(job: Job, files: readonly string[], preparation: ImagePreparation): Promise<Sample> {
-  const { set } = await readExamples(job, files, preparation);
-  const { channels, height, width } = imageFormatOf(preparation);
-  const names = classesOf(preparation);
+const examplesOf = (part: TablePart, name: string): string[] =>
+  (part.column(name) ?? []).slice(0, EXAMPLE_CELLS).map((cell) => String(cell ?? '').slice(0, MAX_CELL_CHARS));
+
+async function classifierSample(files: readonly string[], preparation: ClassifierPreparation): Promise<Sample> {
+  const { input, labels, shape } = preparation;
+  const names = labelNames(labels);
+  if (input.kind === 'images')
+    return imageSample((await readClassifierExamples(preparation, files, 0, false)).set, names, shape);
+  const targets = labels.layout.targets.map(({ name }) => name);
+  const parts = await openTable(files, targets);
+  const readings = {
+    feature: `text, up to ${count(input.context, 'token')}`,
+    target: labels.task === 'regression' ? 'number' : count(names.length, 'label'),
+    ignored: 'not read',
+  };
+  const columns = parts[0]!.header.map((name) => {
+    const isIn = (list: readonly string[]): boolean => list.map(foldName).includes(foldName(name));
+    const role = isIn(targets)
+      ? ('target' as const)
+      : isIn(input.columns)
+        ? ('feature' as const)
+        : ('ignored' as const);
+    const missing = parts.flatMap((part) => part.column(name) ?? []).filter((cell) => cellText(cell).trim() === '');
+    return { name, role, description: readings[role], missing: missing.length, examples: examplesOf(parts[0]!, name) };
+  });
+  return { kind: 'table', columns };
+}
+
+function imageSample(set: ExampleSet, names: readonly string[], shape: readonly number[]): Sample {
+  const [channels, height, width] = shape as [number, number, number];
   const perClass = Math.min(MAX_IMAGES_PER_CLASS, Math.ceil(MAX_IMAGES / names.length));
   const classes = names.map((name) => ({ name, count: 0, images: [] as ReturnType<typeof thumbnail>[] }));
   const size = channels * height * width;
+  const pixelsOf = set.featuresOf ?? ((row: number) => set.features.subarray(row * size, (row + 1) * size));
   for (let row = 0; row < set.count; row++) {
     const label = Number(set.targets[row]);
     const entry = classes[label]!;
     if (entry.count++ < perClass && label < MAX_IMAGES)
-      entry.images.push(thumbnail(set.features.subarray(row * size, (row + 1) * size), channels, height, width));
+      entry.images.push(thumbnail(pixelsOf(row), channels, height, width));
   }
   return { kind: 'images', width, height, channels, classes };
 }

@@ -7,7 +7,7 @@ import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, moveTokenizerPaths } from '../../config/job-paths.ts';
 import { openBase } from '../../config/model-chain.ts';
 import { parseRunFile, readRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
-import { type Submission, submittedJob } from '../../config/submitted-run.ts';
+import { refuseImagePaths, type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { factsOf } from '../../data/lazy-tokenizer.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { nameOfModel } from '../../hub/model.ts';
@@ -115,6 +115,7 @@ const calls = {
   async prepare(job: Job, dataFolder: string, isResumed: boolean) {
     const { tokenizer, base: _, close, ...prepared } = await IN_THIS_PROCESS.prepare(job, dataFolder, isResumed);
     close?.();
+    if (!isResumed) refuseImagePaths(prepared.job);
     const hasBase = prepared.job.model.base !== undefined;
     const parsed = hasBase ? recordParsedFiles(() => openBase(prepared.job, dataFolder).close()) : [];
     return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer), parsed };

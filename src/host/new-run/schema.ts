@@ -62,7 +62,9 @@ export const draftRequestSchema = z.strictObject({
   data: z.strictObject({ folder: hostPath, name: hostPath }),
   /** For text and conversations: a Hub model or a folder to fine-tune. If omitted, a new model is trained. */
   base: hostPath.optional(),
-  /** With `base`: whether to train LoRA adapters instead of all weights. */
+  /** The bases of a classifier, by what the data turn out to be. Images without one train a new model. */
+  classifier: z.strictObject({ text: hostPath.optional(), images: hostPath.optional() }).optional(),
+  /** With a base: whether to train LoRA adapters instead of all weights. */
   lora: z.boolean().default(true),
   /** The size of a new language model. */
   size: z.enum(['small', 'medium', 'large']).default('small'),
@@ -87,6 +89,8 @@ export type DraftRequest = z.output<typeof draftRequestSchema>;
 
 export const draftSchema = z.object({
   kind: z.enum(['text', 'conversations', 'table', 'images']),
+  /** Set if a pretrained classifier can learn from the data: what it would read. */
+  classifier: z.enum(['text', 'images']).optional(),
   /** The run file's YAML text, and the base of its relative paths. */
   file: z.string(),
   from: z.string(),

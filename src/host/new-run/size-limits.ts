@@ -48,7 +48,7 @@ export function requireSmallJob(job: Job): void {
   const { base } = job.model;
   if (base === undefined) return;
   const chain = modelChain(placeOfModel(base, '/'));
-  for (const name of ['config.json', ADAPTER_CONFIG]) {
+  for (const name of ['config.json', 'preprocessor_config.json', ADAPTER_CONFIG]) {
     const size = Math.max(...chain.map((folder) => bytesOf(path.join(folder, name))));
     if (size > MAX_CONFIG_BYTES)
       throw new HelioError(

@@ -102,7 +102,9 @@ function labelsOf({ kind }: Partitioning, { targets }: ExampleSet): (row: number
 
 async function valuesOf(column: string, preparation: BuiltinRun['preparation'], files: readonly string[]) {
   if (preparation.kind !== 'table')
-    throw partitionError(`there is no column ${column}, as the run trains on images`, 'Use shards.');
+    throw preparation.kind === 'classifier'
+      ? partitionError(`a pretrained classifier's examples cannot be grouped by ${column}`, 'Use dirichlet or shards.')
+      : partitionError(`there is no column ${column}, as the run trains on images`, 'Use shards.');
   const { layout } = preparation;
   const parts = await openTable(
     files,

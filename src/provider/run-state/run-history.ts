@@ -46,13 +46,15 @@ export function saveRunRecord(folder: string, record: RunRecord, say?: (notice: 
 export const runNameOf = (id: string): string => id.replace(/-[0-9a-f]{8}$/, '');
 
 export function purposeOf(job: Job): string {
-  const { architecture, base, lora } = job.model;
+  const { architecture, base, lora, classifier } = job.model;
   const kind = runKindOf(job).name;
   if (kind === 'analytics') return 'Answering a statistical query';
   if (architecture === 'mlp') return 'Training a model on a table';
   if (architecture === 'cnn') return 'Training an image classifier';
   // A base may be a folder on the host, whose last part names it.
   const model = base === undefined ? 'a language model' : sanitized(base.split(/[\\/]/).findLast(Boolean) ?? base, 100);
+  if (classifier !== undefined)
+    return `Fine-tuning ${model} on labelled ${classifier.input === 'text' ? 'texts' : 'images'}`;
   if (job.rl !== undefined) return `Reinforcement learning for ${model}`;
   return base === undefined ? `Training ${model}` : `Fine-tuning ${model}${lora === undefined ? '' : ' with LoRA'}`;
 }

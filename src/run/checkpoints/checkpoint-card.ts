@@ -30,7 +30,7 @@ export function checkpointCard(folder: string, job: Job, facts: CardFacts, sourc
   const { parameters, runStep, validationLoss, isLossUnconfirmed, ending } = facts;
   const base = publicBaseOf(job);
   const config = readConfigFile(path.join(folder, 'config.json'));
-  const isLanguage = config !== undefined && job.model.architecture !== 'external' && hasTokenizer(folder);
+  const isLanguage = config !== undefined && job.model.architecture !== 'external' && generatesText(folder, job);
   const goal = job.publish?.page?.goal;
   const at = stepText(runStep, job.stop.steps);
   const header = [
@@ -53,6 +53,10 @@ export function checkpointCard(folder: string, job: Job, facts: CardFacts, sourc
 }
 
 export const hasTokenizer = (folder: string): boolean => existsSync(path.join(folder, 'tokenizer.json'));
+
+/** A text classifier has a tokenizer too. */
+export const generatesText = (folder: string, { model }: Job): boolean =>
+  model.classifier === undefined && hasTokenizer(folder);
 
 const usage = (autoClass: string, source: string): string => `\`\`\`python
 from transformers import ${autoClass}, AutoTokenizer

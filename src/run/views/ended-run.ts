@@ -1,4 +1,4 @@
-import { existsSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import path from 'node:path';
 import type { Checkpoint } from '../../api-schemas/history.ts';
 import type { IslandView, Site } from '../../api-schemas/islands.ts';
@@ -20,6 +20,7 @@ import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
 import { type EndedSummary, readSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import { generatesText } from '../checkpoints/checkpoint-card.ts';
 import { checkpointsIn } from '../checkpoints/live-checkpoints.ts';
 import { hasModel } from '../checkpoints/trained-model.ts';
 import { homeOf } from './home-days.ts';
@@ -134,7 +135,7 @@ async function checkpointsOf({
 }): Promise<readonly Checkpoint[]> {
   const earlier = await checkpointsIn(history, () => []);
   if (!hasModel(folder)) return earlier;
-  const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && runKindOf(job).name !== 'external';
+  const isLanguage = generatesText(folder, job) && runKindOf(job).name !== 'external';
   const { prompt = '' } = job.sample;
   const text = summary?.samples?.after.slice(prompt.length);
   const finalStep = summary?.diverged?.keptStep ?? now.bestStep ?? now.runStep;
@@ -156,7 +157,7 @@ async function checkpointsOf({
 /** A command to try out the model. Null after a simulation, which produces no model. */
 function useOf(folder: string, job: Job, { simulated }: EndedSummary): string | null {
   if (simulated !== undefined) return null;
-  const writes = existsSync(path.join(folder, 'tokenizer.json'));
+  const writes = generatesText(folder, job);
   const generates = job.sample.chat === true ? 'chat' : 'sample';
   const command = runKindOf(job).name === 'external' ? 'export' : writes ? generates : 'eval';
   return `heliotrope ${command} ${path.basename(folder)}`;

@@ -14,7 +14,12 @@ import { OFFER } from '../../market/world.ts';
 const STEP_DELAY_MS = 100;
 
 /** Like `startProvider` in server.ts, for tests that send no signal to an island. @returns a function that stops it */
-export async function provideInProcess(url: string, folder: string, offer: Partial<OfferTerms> = {}) {
+export async function provideInProcess(
+  url: string,
+  folder: string,
+  offer: Partial<OfferTerms> = {},
+  engine: 'embedded' | 'pytorch' = 'embedded',
+) {
   const client = await MarketClient.open(url, await newIdentity());
   const environment = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home') };
   const stop = new AbortController();
@@ -26,7 +31,7 @@ export async function provideInProcess(url: string, folder: string, offer: Parti
     folder: path.join(folder, 'leases'),
     startIsland({ name, folder: state, invitation }) {
       const leave = new AbortController();
-      const options = { ...JOIN_DEFAULTS, name, state, threads: 1, engine: 'embedded', device: 'cpu' } as const;
+      const options = { ...JOIN_DEFAULTS, name, state, threads: 1, engine, device: 'cpu' } as const;
       let failure = '';
       const exitStatus = joinRun(invitation, options, { environment, signal: leave.signal, notify: () => {} }).then(
         (joined) => (joined?.ending === 'failed' ? 1 : joined === undefined || joined.isStopped ? 130 : 0),

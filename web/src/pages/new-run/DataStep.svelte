@@ -86,7 +86,7 @@
     progress = undefined;
     const entry = form.stored.data?.entries.find((each) => each.folder === uploads.folder && each.name === name);
     if (problem !== undefined || signal.aborted || entry === undefined) return;
-    if (entry.kind === 'model') Object.assign(form.entries, { start: 'base', base: `${entry.folder}/${name}` });
+    if (entry.kind === 'model') form.chooseBase(`${entry.folder}/${name}`);
     else choose(entry);
   }
 

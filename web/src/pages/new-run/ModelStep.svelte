@@ -2,7 +2,7 @@
   import Choice from '../../design/Choice.svelte';
   import Cards from './Cards.svelte';
   import FieldError from './FieldError.svelte';
-  import { type NewRunForm, SUGGESTED_BASES } from './form.svelte.ts';
+  import { CLASSIFIER_BASES, type NewRunForm, SUGGESTED_BASES } from './form.svelte.ts';
 
   /** Chooses a base model to fine-tune, or the size of a new model. */
   const { form }: { form: NewRunForm } = $props();
@@ -16,8 +16,11 @@
     { id: 'medium', name: 'Medium', note: '11 M parameters · hours on a CPU' },
     { id: 'large', name: 'Large', note: '86 M parameters · needs GPUs' },
   ] as const;
+  const classifier = $derived(form.draft?.classifier);
+  const baseKey = $derived(classifier === 'text' ? 'textBase' : classifier === 'images' ? 'imageBase' : 'base');
+  const startKey = $derived(classifier === 'images' ? 'imageStart' : 'start');
   const bases = $derived([
-    ...SUGGESTED_BASES,
+    ...(classifier === undefined ? SUGGESTED_BASES : CLASSIFIER_BASES[classifier]),
     ...(form.stored.data?.entries ?? [])
       .filter(({ kind }) => kind === 'model')
       .map(({ folder, name }) => ({ id: `${folder}/${name}`, name, note: form.isTenant ? 'On this server' : 'On this host' })),
@@ -25,23 +28,33 @@
   ]);
 </script>
 
-{#if !form.isLanguage}
+{#snippet newModel()}
   <p>
     A new {form.draft?.file.includes('architecture: cnn') ? 'convolutional network' : 'multilayer perceptron'} is trained on
     {form.draft?.kind === 'table' ? 'this table' : 'these images'}. To resize it, edit the run file.
   </p>
+{/snippet}
+
+{#if !form.isLanguage && classifier === undefined}
+  {@render newModel()}
 {:else}
-  <Choice label="Starting point" options={STARTS} value={entries.start} choose={(start) => (entries.start = start)} />
-  {#if entries.start === 'new'}
+  {#if classifier === 'text'}
+    <p>A pretrained model reads the texts, and learns to predict their labels.</p>
+  {:else}
+    <Choice label="Starting point" options={STARTS} value={entries[startKey]} choose={(start) => (entries[startKey] = start)} />
+  {/if}
+  {#if form.base === undefined && classifier === 'images'}
+    {@render newModel()}
+  {:else if form.base === undefined}
     <Cards label="Model size" options={SIZES} bind:value={entries.size} />
     <p class="small muted">A Llama model with its own tokenizer, trained from scratch on plain text.</p>
   {:else}
-    <Cards label="Base model" options={bases} bind:value={entries.base} --card-width="16rem" />
-    {#if entries.base === ''}
+    <Cards label="Base model" options={bases} bind:value={entries[baseKey]} --card-width="16rem" />
+    {#if entries[baseKey] === ''}
       <label class="other">
         Model name or URL
         <!-- Read on change, so that no half-typed name is downloaded. -->
-        <input class="field" placeholder="Qwen/Qwen3-0.6B" spellcheck="false" value={entries.otherBase} onchange={({ currentTarget }) => (entries.otherBase = currentTarget.value)} />
+        <input class="field" placeholder={form.exampleBase} spellcheck="false" value={entries.otherBase} onchange={({ currentTarget }) => (entries.otherBase = currentTarget.value)} />
       </label>
     {/if}
     <label class="lora">

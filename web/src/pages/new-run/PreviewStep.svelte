@@ -20,7 +20,7 @@
 
 {#if preview === undefined}
   <p class="empty muted">
-    {#if form.isReading}Reading the data{form.isLanguage && form.base ? ' and the base model, which may have to be downloaded' : ''}…{:else if form.failure !== undefined}Fix the error to see how the data are read.{:else}Your data appear here as the model will receive them.{/if}
+    {#if form.isReading}Reading the data{form.base ? ' and the base model, which may have to be downloaded' : ''}…{:else if form.failure !== undefined}Fix the error to see how the data are read.{:else}Your data appear here as the model will receive them.{/if}
   </p>
   <!-- The guessed target may be the cause of the error. -->
   {#if form.failure?.field === 'data' && /\.(csv|tsv|xlsx|parquet)$/i.test(form.entries.data?.name ?? '')}

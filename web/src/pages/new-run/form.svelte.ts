@@ -19,6 +19,10 @@ interface Entries extends Record<Setting, number | null> {
   start: 'base' | 'new';
   /** A suggested model, a folder on the host, or '' for `otherBase`. */
   base: string;
+  /** Like `base`, for labelled texts and for images. */
+  textBase: string;
+  imageBase: string;
+  imageStart: 'base' | 'new';
   otherBase: string;
   lora: boolean;
   size: DraftRequest['size'];
@@ -40,12 +44,26 @@ export const SUGGESTED_BASES = [
   { id: 'HuggingFaceTB/SmolLM2-135M', name: 'SmolLM2-135M', note: 'Text completion · 270 MB' },
 ] as const;
 
+export const CLASSIFIER_BASES = {
+  text: [
+    { id: 'answerdotai/ModernBERT-base', name: 'ModernBERT-base', note: 'English · 600 MB' },
+    { id: 'sentence-transformers/all-MiniLM-L6-v2', name: 'all-MiniLM-L6-v2', note: 'English, fast on a CPU · 90 MB' },
+  ],
+  images: [
+    { id: 'microsoft/resnet-50', name: 'ResNet-50', note: 'Photos · 100 MB' },
+    { id: 'microsoft/resnet-18', name: 'ResNet-18', note: 'Photos, fast on a CPU · 47 MB' },
+  ],
+} as const;
+
 const DEFAULTS: Entries = {
   ...{ islands: null, epochs: null, steps: null, batch: null, context: null, learningRate: null },
   data: null,
   target: '',
   start: 'base',
   base: SUGGESTED_BASES[0].id,
+  textBase: CLASSIFIER_BASES.text[0].id,
+  imageBase: CLASSIFIER_BASES.images[0].id,
+  imageStart: 'new',
   otherBase: '',
   lora: true,
   size: 'small',
@@ -101,8 +119,22 @@ export class NewRunForm {
   readonly defaultName = $derived(runNameFor(this.entries.data?.name ?? '', this.runNames));
   readonly name = $derived(normalizeRunName(this.entries.name) || this.defaultName);
   readonly isLanguage = $derived(this.draft?.kind !== 'table' && this.draft?.kind !== 'images');
-  readonly base = $derived(
-    this.entries.start === 'new' ? undefined : this.entries.base || this.entries.otherBase.trim(),
+  /** The chosen base for each kind of data; undefined for a new model. The draft tells which one applies. */
+  readonly #bases = $derived.by(() => {
+    const { start, base, textBase, imageStart, imageBase, otherBase } = this.entries;
+    const other = otherBase.trim();
+    return {
+      language: start === 'new' ? undefined : base || other,
+      text: textBase || other,
+      images: imageStart === 'new' ? undefined : imageBase || other,
+    };
+  });
+  readonly base = $derived.by(() => {
+    const kind = this.isLanguage ? 'language' : this.draft?.classifier;
+    return kind && this.#bases[kind];
+  });
+  readonly exampleBase = $derived(
+    this.draft?.classifier === undefined ? 'Qwen/Qwen3-0.6B' : CLASSIFIER_BASES[this.draft.classifier][0].id,
   );
   /** The passes over the data that the previewed run makes. */
   readonly epochs = $derived(this.preview && this.preview.targets / this.preview.targetsPerEpoch);
@@ -128,7 +160,8 @@ export class NewRunForm {
       data && {
         name: this.name,
         data: { ...data },
-        base: this.base,
+        base: this.#bases.language,
+        classifier: { text: this.#bases.text, images: this.#bases.images },
         lora,
         size,
         isLocal: on === 'local' && !this.isTenant,
@@ -189,6 +222,11 @@ export class NewRunForm {
     this.#choices++;
   }
 
+  /** Selects an uploaded model, whatever the data are or will be. */
+  chooseBase(base: string): void {
+    Object.assign(this.entries, { start: 'base', imageStart: 'base', base, textBase: base, imageBase: base });
+  }
+
   problemAt(field: Field): Problem | undefined {
     return this.failure?.field === field && !this.isReading ? this.failure.problem : undefined;
   }
@@ -213,10 +251,10 @@ export class NewRunForm {
         field: 'settings',
         problem: problemOf('A setting is not a valid number.', 'Correct it, or clear it to use the default.'),
       };
-    if (this.base === '' && this.isLanguage)
+    if (this.base === '')
       return {
         field: 'model',
-        problem: problemOf('The base model has no name.', 'Enter one, such as Qwen/Qwen3-0.6B.'),
+        problem: problemOf('The base model has no name.', `Enter one, such as ${this.exampleBase}.`),
       };
     return undefined;
   }
@@ -225,7 +263,12 @@ export class NewRunForm {
     const isEdited = this.entries.edited !== null;
     let hasDraft = false;
     try {
-      const draft = await ask<Draft>('/v1/drafts', { ...this.#request, base: this.base || undefined }, signal);
+      const { language, text, images } = this.#bases;
+      const bases = {
+        base: language || undefined,
+        classifier: { text: text || undefined, images: images || undefined },
+      };
+      const draft = await ask<Draft>('/v1/drafts', { ...this.#request, ...bases }, signal);
       if (signal.aborted) return undefined;
       this.draft = draft;
       hasDraft = true;

@@ -27,13 +27,15 @@
   <form onsubmit={predict} oninput={() => predicted.reset()}>
     <div class="fields">
       {#each columns as column, at (column.name)}
-        <label>
+        <label class:wide={column.kind === 'text'}>
           <span class="muted small">{column.name}</span>
           {#if column.kind === 'category'}
             <select class="field" bind:value={cells[at]}>
               <option value="">(missing)</option>
               {#each column.values as value, i (i)}<option {value}>{value}</option>{/each}
             </select>
+          {:else if column.kind === 'text'}
+            <textarea class="field" rows="4" bind:value={cells[at]} maxlength="1000"></textarea>
           {:else}
             <input class="field" bind:value={cells[at]} maxlength="1000" autocomplete="off" placeholder={hintOf(column)} />
           {/if}
@@ -42,7 +44,7 @@
     </div>
     <button class="button primary" disabled={!isReady}>Predict</button>
   </form>
-  <Prediction {predicted} hint="Enter a row. An empty field counts as a missing value." />
+  <Prediction {predicted} hint={columns[0]?.kind === 'text' ? 'Enter a text.' : 'Enter a row. An empty field counts as a missing value.'} />
 </div>
 
 <style>
@@ -67,6 +69,14 @@
     grid-template-columns: minmax(0, 1fr);
     gap: var(--s1);
     overflow-wrap: anywhere;
+  }
+  .wide {
+    grid-column: 1 / -1;
+  }
+  textarea {
+    height: auto;
+    padding-block: var(--s2);
+    resize: vertical;
   }
   @media (max-width: 56rem) {
     .row {

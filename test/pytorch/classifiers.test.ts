@@ -1,0 +1,114 @@
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { scratch } from '../e2e/command.ts';
+import { expectPipeline, classifierFixture as fixture, tensorsOf, trainClassifier } from './classifier-fixtures.ts';
+import { forkedPython, PYTHON } from './python.ts';
+
+/** Tiny pretrained classifiers, trained by the real commands. `transformers.pipeline` is the reference. */
+
+if (PYTHON !== undefined) process.env.HELIOTROPE_PYTHON = forkedPython();
+
+const folder = scratch();
+const reviews = () =>
+  readFileSync(fixture('reviews.csv'), 'utf8')
+    .trim()
+    .split(/\r?\n/)
+    .slice(1)
+    .map((line) => line.split(',') as [string, string]);
+function table(name: string, rows: readonly object[]): string {
+  writeFileSync(path.join(folder, name), rows.map((row) => JSON.stringify(row)).join('\n'));
+  return path.join(folder, name);
+}
+const TEXTS = ['The film was GREAT', 'awful', `okay ${'very '.repeat(40)}`, 'unknown wörds'];
+const texts = () =>
+  table(
+    'new.jsonl',
+    TEXTS.map((text) => ({ text })),
+  );
+const photos = () => ['blue/0.png', 'green/23.png', 'red/7.png'].map((name) => path.join(fixture('photos'), name));
+
+describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
+  it.each(['bert', 'llama'] as const)('follows from %s and a table with text and label', async (base) => {
+    const { model, summary, stderr } = await trainClassifier(folder, base, {
+      model: fixture(base),
+      data: fixture('reviews.csv'),
+      inner: { learningRate: 0.02 },
+      stop: { steps: 40 },
+    });
+    expect(stderr).toContain(`Task: a ${base} text classifier with 3 labels. Settings: LoRA of rank 8`);
+    expect(summary.metrics).toMatchObject({ accuracy: 1 });
+    const predictions = await expectPipeline(model, [texts()], 'text', TEXTS);
+    expect(predictions.slice(0, 2).map(({ prediction }) => prediction)).toEqual(['good', 'bad']);
+  });
+
+  it('predicts a number from a pair of texts, in the original units', async () => {
+    const pairs = reviews().map(([text, label]) => ({
+      a: 'the book',
+      b: text,
+      stars: label === 'good' ? 501.5 : 100.5,
+    }));
+    const data = { table: table('pairs.jsonl', pairs), text: ['a', 'b'], target: 'stars' };
+    const { model } = await trainClassifier(folder, 'pairs', {
+      ...{ model: { base: fixture('bert'), task: 'regression' }, data },
+      ...{ inner: { learningRate: 0.01 }, stop: { steps: 60 } },
+    });
+    const rows = ['very great', 'awful', 'film '.repeat(40)].map((b) => ({ a: 'the book', b }));
+    const inputs = rows.map(({ a, b }) => ({ text: a, text_pair: b.trim() }));
+    const [good, bad] = await expectPipeline(model, [table('new-pairs.jsonl', rows)], 'text', inputs);
+    expect([good!.prediction > 400, bad!.prediction < 200]).toEqual([true, true]);
+  });
+
+  it('learns several labels per row on two islands', async () => {
+    const rows = reviews().map(([text, label]) => ({ text, labels: label === 'mixed' ? ['good', 'bad'] : [label] }));
+    const { model } = await trainClassifier(folder, 'lists', {
+      ...{ model: fixture('bert'), data: table('lists.jsonl', rows), islands: 2 },
+      ...{ inner: { learningRate: 0.01 }, stop: { steps: 120 } },
+    });
+    const some = ['was great', 'was okay'];
+    const predictions = await expectPipeline(
+      model,
+      [
+        table(
+          'some.jsonl',
+          some.map((text) => ({ text })),
+        ),
+      ],
+      'text',
+      some,
+    );
+    expect(predictions.map(({ prediction }) => prediction)).toEqual([['good'], ['bad', 'good']]);
+  });
+
+  it('trains all weights of a convolutional model on two islands, and keeps its batch statistics', async () => {
+    const data = path.join(folder, 'photos');
+    cpSync(fixture('photos'), data, { recursive: true });
+    writeFileSync(path.join(data, 'red/cut.png'), readFileSync(photos()[2]!).subarray(0, 200));
+    const { model, summary, stderr } = await trainClassifier(folder, 'resnet', {
+      ...{ model: fixture('resnet'), data, islands: 2 },
+      ...{ inner: { learningRate: 0.01 }, stop: { steps: 20 } },
+    });
+    expect(stderr).toMatch(/Skipped 1 .*cut\.png/s);
+    expect(summary.metrics).toMatchObject({ accuracy: 1 });
+    await expectPipeline(model, photos(), 'image', photos());
+    const [before, after] = [tensorsOf(fixture('resnet')), tensorsOf(model)];
+    const unchanged = [...before.keys()].filter((name) => before.get(name) === after.get(name));
+    expect(unchanged).toEqual([...before.keys()].filter((name) => /running_/.test(name)));
+  });
+
+  it('trains only the head under DP-SGD, from a table of paths', async () => {
+    const rows = readdirSync(fixture('photos'), { recursive: true, encoding: 'utf8' })
+      .filter((name) => name.endsWith('.png'))
+      .map((name) => ({ file: path.relative(folder, path.join(fixture('photos'), name)), color: path.dirname(name) }));
+    const { model, summary, stderr } = await trainClassifier(folder, 'private', {
+      ...{ model: fixture('vit'), data: table('paths.jsonl', rows), stop: { steps: 10 } },
+      inner: { differentialPrivacy: { epsilon: 8 } },
+    });
+    expect(stderr).toContain('Only the head is trained');
+    expect(JSON.stringify(summary)).toMatch(/"epsilon":[1-7]/);
+    await expectPipeline(model, photos(), 'image', photos());
+    const before = new Set(tensorsOf(fixture('vit')).values());
+    const changed = [...tensorsOf(model)].filter(([, values]) => !before.has(values)).map(([name]) => name);
+    expect(changed.toSorted()).toEqual(['classifier.bias', 'classifier.weight']);
+  });
+});

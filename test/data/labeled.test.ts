@@ -1,0 +1,105 @@
+import { mkdtempSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { inputColumnsOf, targetColumnOf } from '../../src/data/labeled/columns.ts';
+import { readLabeledTable } from '../../src/data/labeled/labeled-data.ts';
+import { inferLabels, type LabelRequest, labelNames } from '../../src/data/labeled/labels.ts';
+import { openTable } from '../../src/data/tables/table-parts.ts';
+
+const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-labeled-'));
+let files = 0;
+
+async function read(content: string, request: Partial<LabelRequest> = {}, extension = 'csv') {
+  const file = path.join(folder, `${files++}.${extension}`);
+  writeFileSync(file, content);
+  const parts = await openTable([file], request.target ?? []);
+  const target = request.target ?? [targetColumnOf(parts[0]!, 'text')];
+  const columns = inputColumnsOf(parts[0]!, 'text', target);
+  const labels = inferLabels(parts, { ...request, target });
+  const data = await readLabeledTable(parts, { kind: 'text', columns }, labels, folder);
+  const texts = Array.from({ length: data.count }, (_, row) => Object(data.inputOf(row)).texts.join('|'));
+  const notices = [...labels.notices, ...data.notices];
+  return {
+    columns,
+    target,
+    task: labels.task,
+    names: labelNames(labels),
+    texts,
+    targets: [...data.targets].map(Number),
+    notices,
+  };
+}
+const lines = (count: number, line: (i: number) => string): string =>
+  Array.from({ length: count }, (_, i) => `${line(i)}\n`).join('');
+
+describe('the columns of a classifier', () => {
+  it.each([
+    ['id,Review,Sentiment', ['Review'], 'Sentiment'],
+    ['premise,hypothesis,label', ['premise', 'hypothesis'], 'label'],
+    ['id,body,category', ['body'], 'category'],
+  ])('are found in %s', async (header, columns, target) => {
+    expect(await read(`${header}\n1,a fine film,up\n2,a dull film,down\n`)).toMatchObject({
+      columns,
+      target: [target],
+    });
+  });
+
+  it('must be named if several could be the label', async () => {
+    await expect(read('body,team,urgency\na fine film,a,b\na dull film,b,c\n')).rejects.toThrow(
+      /any of team.*urgency could be/,
+    );
+  });
+});
+
+describe('texts', () => {
+  it.each(['#1 on my list', 'Total waste of time', 'Total', 'None', 'N/A', '007', '=SUM(A1)', '1.50', '-'])(
+    'keep %j as it is written, in any row',
+    async (text) => {
+      const { texts, notices } = await read(`text,label\n${text},a\nfine,b\n${text},b\ndull,a\n${text},a\n`);
+      expect([texts, notices]).toEqual([[text, 'fine', text, 'dull', text], []]);
+    },
+  );
+
+  it('are left out with their line if they are empty', async () => {
+    expect(await read('text,label\nfine,a\n" ",b\ndull,b\n')).toMatchObject({
+      ...{ texts: ['fine', 'dull'], targets: [0, 1] },
+      notices: [expect.stringMatching(/Left out 1 row with an empty text .*line 3/)],
+    });
+  });
+});
+
+describe('labels', () => {
+  it.each([
+    ['classes', (i: number) => ['ham', 'spam'][i % 2], 'classification', ['ham', 'spam']],
+    ['class numbers', (i: number) => i % 3, 'classification', ['0', '1', '2']],
+    [
+      'a class named none',
+      (i: number) => ['none', 'mild', 'severe'][i % 3],
+      'classification',
+      ['mild', 'none', 'severe'],
+    ],
+    ['quantities', (i: number) => i * 0.37, 'regression', ['label']],
+    ['Python lists', (i: number) => [`"['a b', 'c']"`, '[]', `['c']`][i % 3], 'multi-label', ['a b', 'c']],
+  ])('are read from %s', async (_, label, task, names) => {
+    const data = await read(`text,label\n${lines(60, (i) => `text ${i},${label(i)}`)}`);
+    expect([data.task, data.names, data.texts.length]).toEqual([task, names, 60]);
+  });
+
+  it('are the same from lists, joined names and columns of 0 and 1', async () => {
+    const wanted = { task: 'multi-label', names: ['a', 'b'], targets: [1, 1, 0, 1, 0, 0] };
+    const records = [['a', 'b'], ['b'], []].map((labels) => JSON.stringify({ text: 'x', labels }));
+    expect(await read(records.join('\n'), {}, 'jsonl')).toMatchObject(wanted);
+    expect(await read('text,labels\nx,a|b\ny,b\nz,\n', { task: 'multi-label' })).toMatchObject(wanted);
+    expect(await read('text,a,b\nx,1,1\ny,0,1\nz,0,0\n', { target: ['a', 'b'] })).toMatchObject(wanted);
+  });
+
+  it.each([(i: number) => 1_000 + i, (i: number) => `case-${(i * 7_919).toString(16)}`])(
+    'are refused if they are IDs',
+    async (id) => {
+      await expect(read(`text,label\n${lines(40, (i) => `text ${i},${id(i)}`)}`)).rejects.toThrow(
+        /label looks like IDs/,
+      );
+    },
+  );
+});

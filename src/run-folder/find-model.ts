@@ -1,3 +1,4 @@
+import { mayHaveLabels } from '../config/classifier-job.ts';
 import { fetchModel } from '../config/model-chain.ts';
 import { type ReadRun, readRunFile, reread } from '../config/run-file.ts';
 import { hubNameOf, placeOfModel, resolveModelName } from '../hub/model.ts';
@@ -33,6 +34,6 @@ export async function readRunFileAndBase(file: string, islands?: number): Promis
   const run = readRunFile(file, islands);
   const { base } = run.job.model;
   if (base === undefined) return run;
-  await fetchModel(base, run.folder);
+  await fetchModel(base, run.folder, undefined, mayHaveLabels(run.job));
   return reread(run);
 }

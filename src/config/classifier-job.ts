@@ -36,7 +36,7 @@ function namesText(job: Job): boolean {
   const { data, rl, dpo, draft } = job;
   if (!('paths' in data) || isMixture(job)) return true;
   const isHub = data.paths.some((named) => named.startsWith('hf://'));
-  return isHub || (data.field ?? rl ?? dpo ?? draft?.written['data.packing']) !== undefined;
+  return isHub || (data.field ?? data.promptField ?? rl ?? dpo ?? draft?.written['data.packing']) !== undefined;
 }
 
 /** Whether {@link isClassifierRun} may be true with a base that generates no text. */

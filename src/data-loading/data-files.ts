@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { namedFieldsOf } from '../data/named-fields.ts';
 import { filesOf } from '../data/text/corpus-files.ts';
 import { validationSources } from '../protocol/run-file/job.ts';
 import { sourceJobs } from '../protocol/run-file/mixture.ts';
@@ -17,7 +18,7 @@ export const validationFiles = (job: Pick<Job, 'data'>, folder: string): readonl
 
 const resolved = (job: Pick<Job, 'data'>, entries: readonly string[], folder: string): readonly string[] =>
   entries.flatMap((named) => {
-    if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);
+    if (isHubDataset(named)) return datasetFiles(named, namedFieldsOf(job.data));
     if (isWebFile(named)) return [downloadPathOf(webFileOf(named), ownDownloads())];
     return 'paths' in job.data ? filesOf(named, folder) : [path.resolve(folder, named)];
   });

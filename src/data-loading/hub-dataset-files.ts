@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import { z } from 'zod';
+import { type NamedFields, namedFieldsOf } from '../data/named-fields.ts';
 import { isMixture, sourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
@@ -36,10 +37,10 @@ const manifestSchema = z.array(z.object({ name: z.string(), bytes: z.int(), shar
 export type DatasetManifest = z.infer<typeof manifestSchema>;
 
 /** @param pinned a data set's name with its commit and number of row groups */
-export const manifestFileOf = (pinned: string, field: string | undefined): string =>
+export const manifestFileOf = (pinned: string, field: NamedFields | undefined): string =>
   path.join(datasetCacheFolder(), `${cacheKeyOf(pinned, field ?? null)}.json`);
 
-const readManifest = (pinned: string, field: string | undefined): DatasetManifest | undefined =>
+const readManifest = (pinned: string, field: NamedFields | undefined): DatasetManifest | undefined =>
   readRebuildable(manifestFileOf(pinned, field), manifestSchema);
 
 /**
@@ -49,12 +50,12 @@ const readManifest = (pinned: string, field: string | undefined): DatasetManifes
 export function cachedShareOf({ data }: Pick<Job, 'data'>): number {
   if (isMixture({ data })) return Math.min(...sourceJobs({ data }).map(cachedShareOf));
   const pinned = streamedDatasetOf({ data });
-  const manifest = pinned !== undefined && 'paths' in data ? readManifest(pinned, data.field) : undefined;
+  const manifest = pinned === undefined ? undefined : readManifest(pinned, namedFieldsOf(data));
   return manifest?.reduce((sum, { share = 0 }) => sum + share, 0) || 1;
 }
 
 /** @returns undefined unless all files are cached, with the sizes that they were written with */
-export function cachedDatasetFiles(pinned: string, field: string | undefined): readonly string[] | undefined {
+export function cachedDatasetFiles(pinned: string, field: NamedFields | undefined): readonly string[] | undefined {
   const manifest = readManifest(pinned, field);
   if (manifest === undefined) return undefined;
   const files = manifest.map(({ name }) => path.join(datasetCacheFolder(), name));
@@ -62,7 +63,7 @@ export function cachedDatasetFiles(pinned: string, field: string | undefined): r
 }
 
 /** @throws HelioError HELIO-1003 when the data set is not cached */
-export function datasetFiles(pinned: string, field: string | undefined): readonly string[] {
+export function datasetFiles(pinned: string, field: NamedFields | undefined): readonly string[] {
   const files = cachedDatasetFiles(pinned, field);
   if (files !== undefined) return files;
   throw new HelioError(

@@ -1,10 +1,11 @@
-/** Opens the files of a job as text or examples, with the job's field, validation share and reader options. */
+/** Opens the files of a job as text or examples, with the job's fields, validation share and reader options. */
 
 import path from 'node:path';
 import { DataError } from '../data/data-keys.ts';
 import type { ExampleSet } from '../data/examples.ts';
 import type { ImageFormat } from '../data/images/image-folder.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
+import { namedFieldsOf } from '../data/named-fields.ts';
 import type { Split } from '../data/row-order.ts';
 import { readTableExamples } from '../data/tables/index.ts';
 import type { ColumnReading, TableRequest } from '../data/tables/infer-layout.ts';
@@ -34,7 +35,7 @@ export const textNotices = (
   { data }: Job,
   { files }: Pick<Passages, 'files'>,
   options: ReadOptions,
-): readonly string[] => (options.version === 1 ? [] : readingNotices(files, fieldOf(data), options));
+): readonly string[] => (options.version === 1 ? [] : readingNotices(files, namedFieldsOf(data), options));
 
 /** The job's validation text, or all text of the `other` files. */
 export async function openValidationText(
@@ -73,7 +74,7 @@ export async function openJobCorpus(
 ): Promise<Corpus> {
   if (isMixture(job)) throw new TypeError('each source of a mixture is a corpus of its own');
   const places = await unpacked(job.data, files, options);
-  const corpus = openFiles(places, heldOutShare(job), fieldOf(job.data), cached(options));
+  const corpus = openFiles(places, heldOutShare(job), namedFieldsOf(job.data), cached(options));
   if (validation.length === 0) return corpus;
   const passages = await openValidationFiles(job, validation, options);
   return { ...corpus, files: [...corpus.files, ...passages.files], validation: passages };
@@ -93,14 +94,12 @@ export const openOwnPassages = async (
   { data }: Pick<Job, 'data'>,
   files: readonly string[],
   options: ReadOptions = {},
-): Promise<Passages> => openWhole(await unpacked(data, files, options), fieldOf(data), cached(options));
+): Promise<Passages> => openWhole(await unpacked(data, files, options), namedFieldsOf(data), cached(options));
 
 const cached = (options: ReadOptions) => ({ folder: path.join(stateFolder(process.env), 'unpacked'), ...options });
 
 const unpacked = (data: Job['data'], files: readonly string[], options: ReadOptions): Promise<readonly TextFile[]> =>
-  unpackFiles(files, { ...cached(options), field: fieldOf(data) });
-
-const fieldOf = (data: Job['data']): string | undefined => ('paths' in data ? data.field : undefined);
+  unpackFiles(files, { ...cached(options), field: namedFieldsOf(data) });
 
 /**
  * Reads examples, in the order of their files, and splits them by the run's rule.

@@ -10,6 +10,7 @@ import {
   type Scaling,
   shardOfRows,
 } from '../data/examples.ts';
+import { namedFieldsOf } from '../data/named-fields.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
 import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
@@ -123,7 +124,7 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
     const key = JSON.stringify([
       TOKENS_VERSION,
       createHash('sha256').update(JSON.stringify(preparation)).digest('hex'),
-      'paths' in job.data ? (job.data.field ?? null) : null,
+      namedFieldsOf(job.data) ?? null,
       passages.files.map(({ file, bytes }) => [file, bytes, statSync(file).mtimeMs]),
       of,
     ]);

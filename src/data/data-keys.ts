@@ -4,6 +4,8 @@ import { type ErrorCode, HelioError } from '../util/errors.ts';
 export interface DataKeys {
   readonly paths: string;
   readonly field: string;
+  readonly promptField: string;
+  readonly completionField: string;
   readonly validation: string;
 }
 
@@ -11,6 +13,8 @@ export interface DataKeys {
 export const dataKeysAt = (parent: string): DataKeys => ({
   paths: `${parent}.paths`,
   field: `${parent}.field`,
+  promptField: `${parent}.promptField`,
+  completionField: `${parent}.completionField`,
   validation: `${parent}.validation`,
 });
 

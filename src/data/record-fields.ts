@@ -94,6 +94,13 @@ export class RecordFields {
     return field;
   }
 
+  /** As {@link take}, and later calls do not find the field, so that its name has no other meaning. */
+  remove(name: string): Field | undefined {
+    const field = this.take([name]);
+    this.#byFolded.delete(foldField(name));
+    return field;
+  }
+
   /** Fields that have a value and were not read. */
   unread(): readonly Field[] {
     return [...this.#byFolded.values()].flat().filter(({ name, value }) => !this.#read.has(name) && !isEmpty(value));

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isHeldOut } from '../data/examples.ts';
+import { type FieldKeys, namedFieldsOf } from '../data/named-fields.ts';
 import { cachedDatasetFiles } from '../data-loading/hub-dataset-files.ts';
 import { HelioError } from '../util/errors.ts';
 import { HubUnavailable } from './client.ts';
@@ -32,7 +33,7 @@ const MAX_BACKOFF_MS = 60_000;
  */
 export async function* trainingRowGroups(
   pinned: string,
-  { field, heldOut }: { readonly field?: string | undefined; readonly heldOut: number },
+  { heldOut, ...keys }: FieldKeys & { readonly heldOut: number },
   { say, onOutage }: HubEvents,
 ): AsyncGenerator<TrainingRowGroup, undefined> {
   async function retrying<T>(request: () => Promise<T>): Promise<T> {
@@ -50,6 +51,7 @@ export async function* trainingRowGroups(
     }
   }
   const name = parseDatasetName(pinned);
+  const field = namedFieldsOf(keys);
   // A new client for each request reads the token again, so `hf auth login` takes effect in a running host.
   const connect = (revision: string) => new DatasetClient(name.repo, revision, process.env, { say });
   const { commit, files } = await retrying(() => findParquet(name, connect));

@@ -2,7 +2,9 @@ import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { whyOff } from '../combinations/lookup.ts';
 import { DataError } from '../data/data-keys.ts';
+import { type NamedFields, namedFieldsOf } from '../data/named-fields.ts';
 import { shownName } from '../data/reading-report.ts';
+import { unreadAnswerNotices } from '../data/text/field-advice.ts';
 import { countLines } from '../data/text/text-file.ts';
 import { prepareCache, touchCached } from '../data/text/unpack.ts';
 import { allNamedData, mapData, namedData } from '../data-loading/data-access.ts';
@@ -89,7 +91,8 @@ export async function fetchHubDatasets(
       'Hub data sets are read as text or conversations, not as tables or images.',
       'Download the files with `hf download --repo-type dataset`, and name those.',
     );
-  const { field, packing } = job.data;
+  const { packing } = job.data;
+  const field = namedFieldsOf(job.data);
   const heldOut = heldOutShare(job);
   const { steps, tokens: maxTokens = Number.POSITIVE_INFINITY } = job.stop;
   const sequences = isEndless(steps) ? Number.POSITIVE_INFINITY : steps * job.batch * job.islands;
@@ -125,7 +128,7 @@ interface Need {
 
 async function fetchDataset(
   named: string,
-  { field, heldOut }: { readonly field?: string | undefined; readonly heldOut: number },
+  { field, heldOut }: { readonly field: NamedFields | undefined; readonly heldOut: number },
   wholeRun: Need,
   cannotStream: string | undefined,
   options: DatasetOptions,
@@ -194,7 +197,8 @@ async function fetchDataset(
   const columns = [...unread].slice(0, 40).map(shownName).join(', ');
   const unused = columns === '' ? '' : ` Columns that are not trained on: ${columns}.`;
   const conversion = `${repo} is not stored as Parquet, so the Hub's conversion (${CONVERTED}) is read.`;
-  return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}${unused}`] };
+  const answers = unreadAnswerNotices([...unread], field);
+  return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}${unused}`, ...answers] };
 }
 
 const isParquet = (file: string): boolean => /\.parquet$/i.test(file);

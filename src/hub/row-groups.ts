@@ -1,7 +1,7 @@
 import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema } from 'hyparquet';
-import { DataError } from '../data/data-keys.ts';
+import type { NamedFields } from '../data/named-fields.ts';
 import { checkRowGroup, rowGroupLines } from '../data/parquet.ts';
-import { shownName } from '../data/reading-report.ts';
+import { noColumn } from '../data/text/field-advice.ts';
 import { fieldsNamed, MESSAGES, namesOf, TEXT } from '../data/text/field-names.ts';
 import { columnsToRead } from '../data/text/records.ts';
 import { cacheKeyOf } from '../data-loading/hub-dataset-files.ts';
@@ -43,7 +43,7 @@ const MAX_GROUP_BYTES = 2 ** 31;
  */
 export async function* sampleRowGroups(
   files: readonly DatasetFile[],
-  field: string | undefined,
+  field: NamedFields | undefined,
   read: ReadRange,
 ): AsyncGenerator<RemoteRowGroup> {
   const waiting = shuffled(files, (file) => [file.path]);
@@ -72,13 +72,13 @@ function shuffled<T>(items: readonly T[], identify: (item: T) => readonly unknow
 }
 
 /** Stored positions depend on the length of lines, so a data set that text reader 3 could read keeps its columns. */
-function hubColumnsOf(all: readonly string[], field: string | undefined): readonly string[] {
+function hubColumnsOf(all: readonly string[], field: NamedFields | undefined): readonly string[] {
   const [fields, { prompts, completions }] = [fieldsNamed(all), namesOf(3)];
   const hadLayout = fields.has([...TEXT, ...MESSAGES]) || (fields.has(prompts) && fields.has(completions));
-  return columnsToRead(all, field, field !== undefined || hadLayout ? 3 : undefined);
+  return columnsToRead(all, field, typeof field === 'string' || (field === undefined && hadLayout) ? 3 : undefined);
 }
 
-async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: ReadRange) {
+async function rowGroupsOf(file: DatasetFile, field: NamedFields | undefined, read: ReadRange) {
   const footer: AsyncBuffer = {
     byteLength: file.size,
     async slice(start, end = file.size) {
@@ -89,12 +89,7 @@ async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: R
   const metadata = await parquetMetadataAsync(footer, { initialFetchSize: FOOTER_GUESS_BYTES });
   const all = parquetSchema(metadata).children.map(({ element }) => element.name);
   const columns = hubColumnsOf(all, field);
-  if (columns.length === 0)
-    throw new DataError(
-      'HELIO-1003',
-      `The data set's file ${shownPath(file)} has no ${field === undefined ? 'text column' : `column ${shownName(field)}`}; it has ${all.slice(0, 20).map(shownName).join(', ')}.`,
-      ({ field }) => `Set ${field} to the text column.`,
-    );
+  if (columns.length === 0) throw noColumn(`The data set's file ${shownPath(file)}`, all, field);
   const unreadColumns = all.filter((name) => !columns.includes(name));
   const groups = metadata.row_groups.map((group, index) => ({
     file,

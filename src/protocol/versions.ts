@@ -71,6 +71,7 @@ export const CAPABILITIES = [
   'slices',
   'warm-start',
   'classifiers',
+  'prompt-fields',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -24,14 +24,15 @@ const REVIEWED: Readonly<Record<string, string>> = {
   'model.lora': `rank alpha targets modulesToSave trainableTokens expertRank tokenRows.modules tokenRows.ids
     tokenRows.scale experts.rank experts.targets`,
   'model.classifier': 'input labels className outputLayer tensors storedNames flop activations',
-  data: `paths field private table target text image columns decimal dateOrder numericEncoding images labels
-    size.height size.width`,
+  data: `paths field promptField completionField private table target text image columns decimal dateOrder
+    numericEncoding images labels size.height size.width`,
   rl: `promptField answerField chat heldOut groupSize maxTokens temperature learners maxStaleness clip klWeight
     heldOutPrompts`,
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',
   dpo: 'beta',
   sweep: 'parameters earlyStopping',
-  'data.sources': 'name paths subset split field weight validation validationFraction packing',
+  'data.sources':
+    'name paths subset split field promptField completionField weight validation validationFraction packing',
   'data.phases': 'startTokens startFraction weights',
   tokenizer: 'path vocabularySize chatTemplate',
   inner: 'optimizer rate warmUpSteps recompute slowMomentum.halfLifeSteps slowMomentum.share',

@@ -5,6 +5,7 @@ import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it } from 'vitest';
 import { chatEncoder, promptRenderer } from '../../src/data/chat/encode-chat.ts';
+import type { NamedFields } from '../../src/data/named-fields.ts';
 import { ReadingReport } from '../../src/data/reading-report.ts';
 import type { JsonObject } from '../../src/data/record-fields.ts';
 import { encodeTask } from '../../src/data/tasks/encode-task.ts';
@@ -12,7 +13,7 @@ import { pythonString } from '../../src/data/tasks/python-text.ts';
 import { loadTask } from '../../src/data/tasks/read-task.ts';
 import { type Document, openWhole, readingNotices } from '../../src/data/text/corpus.ts';
 import { readersFor } from '../../src/data/text/reader-version.ts';
-import { documentOfRecord } from '../../src/data/text/records.ts';
+import { documentOf, documentOfRecord } from '../../src/data/text/records.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
 import { readPrompts } from '../../src/rl/prompts.ts';
@@ -150,7 +151,7 @@ it('a table keeps its cells as written, below a title', async () => {
 });
 
 it.each([
-  ['text,label\nFine,1', /docs\/guides\/pytorch\.md/],
+  ['review,label\nFine,1', /model\.base.*data\.promptField to "review" and data\.completionField to "label"/],
   ['month,sales\n1,2', /is a table, not text/],
   ['prompt,completion,label\na,b,FALSE', /csv:2 .*marks an answer to avoid/],
   ['prompt,completion,image\na,b,c.png', /reads only text/],
@@ -159,6 +160,40 @@ it.each([
 ])('training refuses %j', async (content, message) => {
   const file = write('csv', content);
   await expect(open(file)).rejects.toThrow(message);
+});
+
+describe.each<[JsonObject, string, string]>([
+  [{ order: Q, json: '{"a": 1}' }, 'order', 'json'],
+  [{ Text: Q, Label: 0 }, 'text', 'label'],
+  [{ text: Q, label: false }, 'text', 'label'],
+  [{ text: Q, label: 'FALSE' }, 'text', 'label'],
+  [{ a: Q, b: 'Yes', system: 'S' }, 'a', 'b'],
+  [{ input: Q, weight: 2.5, context: 'C' }, 'input', 'weight'],
+  [{ output: Q, context: 'Yes' }, 'output', 'context'],
+  [{ stem: Q, key: 1, choices: ['No', 'Yes'] }, 'stem', 'key'],
+])('named fields of %j', (record, prompt, completion) => {
+  const [first, second, ...others] = Object.entries(record);
+  const renamed = { instruction: first![1], output: second![1], ...Object.fromEntries(others) };
+  it.each(['jsonl', 'csv', 'xlsx', 'parquet'])('are read like instruction and output in %s', async (format) => {
+    for (const hasChatTemplate of [true, false]) {
+      const read = async (content: JsonObject, field?: NamedFields) => {
+        const options = { ...OPTIONS, hasChatTemplate, field };
+        const passages = openWhole(await unpackFiles([write(format, content)], options), field, options);
+        return Array.from(passages.documents(), ({ source: _, ...document }) => document);
+      };
+      const expected = await read(renamed);
+      expect(expected).toHaveLength(1);
+      expect(await read(record, { prompt, completion })).toEqual(expected);
+    }
+  });
+});
+
+it('named fields may be nested, take precedence over known layouts, and keep the spelling of numbers', () => {
+  const read = (json: string, prompt: string, completion: string) => documentOf(json, 'a:1', { prompt, completion });
+  const line = '{"text": "T", "prompt": "P", "output": "O", "pair": {"en": "sun", "de": "Sonne"}, "price": 1.50}';
+  expect(read(line, 'pair.en', 'pair.de')).toMatchObject({ prompt: 'sun', text: 'Sonne' });
+  expect(read(line, 'text', 'price')).toMatchObject({ prompt: 'T', text: '1.50' });
+  expect(() => read(line, 'text', 'cost')).toThrow(/has no "cost"; it has "text".*Correct data\.completionField/);
 });
 
 it('a pair needs one prompt and two different answers', () => {

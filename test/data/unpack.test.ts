@@ -106,7 +106,7 @@ describe('compressed corpora', () => {
     expect(chat!.conversation).toEqual({ messages });
     const none = file('none.parquet', parquet({ body: ['one'] }));
     await expect(unpack([none])).rejects.toThrow(
-      /no column text, prompt, completion, messages, tools; it has body\. Set data\.field to the text column/,
+      /no text column; it has "body"\. .*data\.promptField and data\.completionField.*set data\.field/,
     );
   });
 

@@ -12,8 +12,9 @@ import { datasetCacheFolder } from '../../src/data-loading/hub-dataset-files.ts'
 import { type DatasetOptions, fetchHubDatasets } from '../../src/hub/dataset.ts';
 import { openRunData } from '../../src/island/node/data/island-data.ts';
 import { type OpenedRun, openRun } from '../../src/run/lifecycle/open-run.ts';
-import type { BuiltinRun } from '../../src/run/prepare/prepare-run.ts';
+import { type BuiltinRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
+import { writeTinyBase } from '../host/new-run/fixtures.ts';
 import { type DatasetHub, LAYOUTS, parquetOf, pushLayouts, startDatasetHub, textsOf } from './dataset-hub.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-datasets-'));
@@ -115,6 +116,29 @@ describe('configurations and splits', () => {
 });
 
 describe('row groups', () => {
+  it('reads named prompt and answer columns, and refuses a label only where a fine-tune would drop it', async () => {
+    const columns = {
+      text: textsOf('t', 40),
+      label: Array.from({ length: 40 }, (_, i) => i % 2),
+      reply: textsOf('r', 40),
+    };
+    hub.push('sun/labeled', { files: { 'train.parquet': parquetOf(columns) } });
+    const { rows } = await read('sun/labeled', {}, 'promptField: text, completionField: reply');
+    expect(rows.map(({ reply }) => reply)).toEqual(columns.reply);
+    expect((await read('sun/labeled', {}, 'field: text')).notices.join()).toMatch(
+      /"reply" beside it looks like its answer/,
+    );
+    await expect(read('sun/labeled', {}, 'promptField: text, completionField: x')).rejects.toThrow(/no column "x"/);
+    writeTinyBase(path.join(home, 'base'));
+    const prepare = (more: string) =>
+      prepareRun(
+        resolveRunFile(`{ data: "hf://datasets/sun/labeled", sequenceLength: 8, ${more} }`, 'run.yaml', home),
+        home,
+      );
+    await expect(prepare('model: ./base')).rejects.toThrow(/would not learn "label".*hf download/s);
+    expect((await prepare('')).notices.join()).toMatch(/not the label beside it/);
+  });
+
   it('fetches only the text columns', async () => {
     const image = Array.from({ length: 20 }, () => randomBytes(30_000).toString('hex'));
     hub.push('sun/wide', { files: { 'a.parquet': parquetOf({ image, text: textsOf('a', 20) }) } });

@@ -74,3 +74,21 @@ def test_refuses_what_a_node_island_renders_with_the_chat_template(record: objec
     given = preparation(reader=2, beside={"chat_template.jinja": "{{ messages }}"})
     with pytest.raises(HelioError, match=r"a\.jsonl:1 is a conversation"):
         read_local_text(tmp_path / "a.jsonl", None, given)
+
+
+@pytest.mark.parametrize(
+    ("line", "pair", "expected"),
+    [
+        ('{"Text": "Good", "label": false}', ("text", "label"), Document("false", "Good")),
+        ('{"a": "Q", "b": 1.50, "prompt": "P"}', ("a", "b"), Document("1.50", "Q")),
+        ('{"input": "Q", "weight": 3, "context": "C"}', ("input", "weight"), Document("3", "Q\n\nC")),
+    ],
+)
+def test_reads_named_fields_as_an_instruction(
+    line: str, pair: tuple[str, str], expected: Document, tmp_path: Path
+) -> None:
+    file = tmp_path / "a.jsonl"
+    file.write_text(line)
+    assert list(read_documents(file, RecordOptions(pair=pair))) == [expected]
+    with pytest.raises(HelioError, match="is a conversation"):
+        list(read_documents(file, RecordOptions(has_chat_template=True, pair=pair)))

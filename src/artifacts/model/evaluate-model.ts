@@ -8,6 +8,7 @@ import type { BatchList } from '../../data/batches.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { isClassOf } from '../../data/images/image-folder.ts';
 import { findClassRoot, isFolder } from '../../data/images/listing.ts';
+import { namedFieldsOf } from '../../data/named-fields.ts';
 import { namedData } from '../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { requireValidationData } from '../../data-loading/job-data.ts';
@@ -151,12 +152,27 @@ export async function evaluateModel(
   }
 }
 
+/** The flags of the options that apply only to text in `--data`. */
+export const TEXT_FLAGS = {
+  context: '--sequence-length',
+  field: '--field',
+  promptField: '--prompt-field',
+  completionField: '--completion-field',
+} as const;
+
 function checkTextOptions(options: EvalOptions, isText: boolean): void {
-  const given = (['context', 'field'] as const).find((name) => options[name] !== undefined);
+  const { field, promptField, completionField } = options;
+  if ((promptField ?? completionField) !== undefined && (field !== undefined || !promptField || !completionField))
+    throw new HelioError(
+      'HELIO-1006',
+      '--prompt-field and --completion-field go together, and replace --field.',
+      'Pass both of them, or --field alone.',
+    );
+  const given = (['context', 'field', 'promptField'] as const).find((name) => options[name] !== undefined);
   if (given === undefined || (isText && options.data !== undefined)) return;
   throw new HelioError(
     'HELIO-1006',
-    `${given === 'context' ? '--sequence-length' : '--field'} applies only to text that is given with --data.`,
+    `${TEXT_FLAGS[given]} applies only to text that is given with --data.`,
     isText ? 'Add --data FILE, or remove it.' : 'Remove it.',
   );
 }
@@ -178,7 +194,7 @@ function textFor(
       `--sequence-length ${context} exceeds the model's context of ${positions} tokens.`,
       `Pass at most ${positions}.`,
     );
-  return textOfFiles(data, tokenizer, positions, options, job && 'field' in job.data ? job.data.field : undefined);
+  return textOfFiles(data, tokenizer, positions, options, job && namedFieldsOf(job.data));
 }
 
 function scoresOf(outputs: Outputs): Pick<ModelEvaluation, 'loss' | 'accuracy' | 'tokens'> {

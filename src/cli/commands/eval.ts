@@ -1,7 +1,12 @@
 import { Option } from 'commander';
 import { sourceLossesText } from '../../api-schemas/source-text.ts';
 import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
-import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
+import {
+  type EvalOptions,
+  evaluateModel,
+  type ModelEvaluation,
+  TEXT_FLAGS,
+} from '../../artifacts/model/evaluate-model.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
 import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
@@ -44,6 +49,8 @@ export function registerEval({ command, finish, context }: Registrar): void {
       ).argParser(whole(1, 2 ** 24)),
     )
     .option('--field <name>', 'with --data: the field or column that holds the text')
+    .option('--prompt-field <name>', 'with --data: the field or column that holds the prompt')
+    .option('--completion-field <name>', 'with --data: the field or column that holds the answer')
     .option('--task <file>', 'task to score: lm-eval YAML, JSON Lines or CSV; may be repeated', collect)
     .option('--limit <n>', 'score only the first n items of each task', whole(1, 1e8))
     .option('--fewshot <n>', "solved examples before each item; default: the task's", whole(0, 1_000))
@@ -93,8 +100,10 @@ function exitOnSignals(): void {
   for (const signal of STOP_SIGNALS) process.once(signal, () => process.exit(130));
 }
 
+const TEXT_OPTIONS = Object.keys(TEXT_FLAGS) as (keyof typeof TEXT_FLAGS)[];
+
 function checkOptions(options: EvalCommandOptions): void {
-  const unrelated = (['task', 'tokens', 'context', 'field', 'device'] as const).some(
+  const unrelated = (['task', 'tokens', ...TEXT_OPTIONS, 'device'] as const).some(
     (name) => options[name] !== undefined,
   );
   if (options.compare === true && (options.data === undefined || unrelated))
@@ -104,10 +113,10 @@ function checkOptions(options: EvalCommandOptions): void {
       'Pass the files that this site joined with: --compare --data FILE.',
     );
   const hasTask = options.task !== undefined;
-  const others = hasTask ? (['data', 'tokens', 'context', 'field'] as const) : (['limit', 'fewshot', 'chat'] as const);
+  const others = hasTask ? (['data', 'tokens', ...TEXT_OPTIONS] as const) : (['limit', 'fewshot', 'chat'] as const);
   const given = others.find((name) => options[name] !== undefined);
   if (given === undefined) return;
-  const flag = given === 'context' ? '--sequence-length' : `--${given}`;
+  const flag = new Map(Object.entries(TEXT_FLAGS)).get(given) ?? `--${given}`;
   throw hasTask
     ? new HelioError('HELIO-1006', `${flag} cannot be combined with --task.`, 'Remove it; --limit shortens a task.')
     : new HelioError('HELIO-1006', `${flag} applies only to tasks.`, 'Add --task FILE, or remove it.');

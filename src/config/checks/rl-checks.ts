@@ -19,6 +19,7 @@ export function refuseRl({ rl }: Pick<Job, 'rl'>, what: string, remedy: string):
 
 function rulesOf({ model, data, batch, context, islands, outer }: Job, rl: RlSettings): readonly Rule[] {
   const { reward, groupSize, maxTokens, learners } = rl;
+  const fieldKey = (['field', 'promptField'] as const).find((key) => 'paths' in data && data[key] !== undefined);
   return [
     {
       broken: reward === undefined,
@@ -34,9 +35,9 @@ function rulesOf({ model, data, batch, context, islands, outer }: Job, rl: RlSet
       remedy: 'Write `model: { base: MODEL, lora: { rank: 8 } }` and `data: prompts.jsonl`.',
     },
     {
-      broken: 'paths' in data && data.field !== undefined,
-      keys: ['data.field'],
-      what: 'data.field does not apply to reinforcement learning.',
+      broken: fieldKey !== undefined,
+      keys: [`data.${fieldKey}`],
+      what: `data.${fieldKey} does not apply to reinforcement learning.`,
       remedy: 'Use rl.promptField and rl.answerField.',
     },
     {

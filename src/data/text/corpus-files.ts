@@ -32,7 +32,7 @@ const IN_FOLDERS = ['**/*.{txt,md,jsonl,ndjson,parquet}', '**/*.{txt,md,jsonl,nd
  * The files that a path, folder or glob matches, sorted by name.
  *
  * @param base the folder that relative patterns start from; glob characters in its own name are literal
- * @throws HelioError HELIO-1003 if nothing matches, unless `none` allows that
+ * @throws HelioError HELIO-1003 for a folder from `save_to_disk`, and if nothing matches, unless `none` allows that
  */
 export function filesOf(
   pattern: string,
@@ -51,6 +51,7 @@ export function filesOf(
     const usual = globSync(IN_FOLDERS, { cwd: file });
     // Beside other text, plain .json files are more often metadata than data.
     const inside = (usual.length > 0 ? usual : globSync('**/*.json', { cwd: file })).map(portablePath).sort();
+    refuseSavedDataset(name, file, inside);
     return inside.map((each) => path.join(file, each));
   });
   if (files.length > 0 || none === 'may be none') return files;
@@ -65,5 +66,20 @@ export function filesOf(
     'HELIO-1003',
     `The corpus ${named} matches no file.`,
     "Correct the path. Relative paths start at the run file's folder or, for --data, at the current directory.",
+  );
+}
+
+/** `save_to_disk` writes the rows as Arrow files. The JSON files beside them are metadata. */
+function refuseSavedDataset(name: string, folder: string, inside: readonly string[]): void {
+  const splits = inside
+    .filter((file) => path.posix.basename(file) === 'state.json')
+    .map((file) => path.posix.dirname(file))
+    .filter((split) => globSync('*.arrow', { cwd: path.join(folder, split) }).length > 0);
+  if (splits.length === 0) return;
+  const saved = path.join(name, splits.find((split) => path.posix.basename(split) === 'train') ?? splits[0]!);
+  throw new HelioError(
+    'HELIO-1003',
+    `The folder ${name} was written by save_to_disk, and its Arrow files cannot be read.`,
+    `Convert it in Python, and name the new file: datasets.load_from_disk(${JSON.stringify(saved)}).to_parquet("data.parquet")`,
   );
 }

@@ -1,6 +1,7 @@
 /** Streams the training or held-out documents of files, in the order of the files. */
 
 import { isHeldOut } from '../examples.ts';
+import { fieldKeysOf, type NamedFields } from '../named-fields.ts';
 import { ReadingReport } from '../reading-report.ts';
 import type { CorpusFile, Passages, ReadOptions } from './corpus-types.ts';
 import { type Document, documentOf } from './records.ts';
@@ -25,7 +26,7 @@ export type HeldOut =
 
 export interface FilePart {
   readonly file: CorpusFile;
-  readonly field: string | undefined;
+  readonly field: NamedFields | undefined;
   readonly options: ReadOptions;
   readonly heldOut: HeldOut;
   /** Selects records by their index among those of all files. Default: all. */
@@ -110,7 +111,7 @@ export function lineReader({ file, field, options }: FilePart, report: ReadingRe
     const tab = file.hasPlaces === true ? line.indexOf('\t') : -1;
     const source = `${file.name}:${tab === -1 ? number : line.slice(0, tab)}`;
     try {
-      if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
+      if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, fieldKeysOf(field).field);
       return documentOf(line.slice(tab + 1), source, field, recordOptions);
     } catch (error) {
       if (options.onInvalid === undefined) throw error;

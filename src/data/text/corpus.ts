@@ -1,5 +1,7 @@
+import { statSync } from 'node:fs';
 import { DataError } from '../data-keys.ts';
 import { heldOutOfFirst, isHeldOut } from '../examples.ts';
+import type { NamedFields } from '../named-fields.ts';
 import { ReadingReport } from '../reading-report.ts';
 import { isTableFile, kindOf } from './corpus-files.ts';
 import { dealtShard, inContentOrder, isIndexable } from './corpus-order.ts';
@@ -33,16 +35,16 @@ export const TEXT_READER_VERSION = 5;
  * that are too many for that stay in file order, and are dealt to the shards at random.
  *
  * @param places literal paths, not globs
- * @param field the text field of JSON Lines
- * @throws HelioError HELIO-1003 if a file is empty, unreadable or not text
+ * @param field the fields of records that the run names
+ * @throws HelioError HELIO-1003 if a file is unreadable or not text, or if all are empty
  */
 export function openFiles(
   places: readonly (string | TextFile)[],
   share: number,
-  field?: string,
+  field?: NamedFields,
   options: ReadOptions = {},
 ): Corpus {
-  const files = places.map((place) => inspect(place, field, options));
+  const files = inspectAll(places, field, options);
   const texts = files.filter(({ kind }) => kind === 'text').length;
   const wholeTexts = heldOutOfFirst(texts, share) >= 2;
   const lines = files.reduce((sum, file) => sum + file.documents, 0);
@@ -72,8 +74,12 @@ export function openFiles(
 }
 
 /** All documents of the given files (literal paths, not globs), without a validation split. */
-export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
-  const parts = places.map((place) => wholePart(inspect(place, field, options), field, options));
+export function openWhole(
+  places: readonly (string | TextFile)[],
+  field?: NamedFields,
+  options: ReadOptions = {},
+): Passages {
+  const parts = inspectAll(places, field, options).map((file) => wholePart(file, field, options));
   requireText(parts);
   const files = parts.map(({ file }) => file);
   // Nothing is held out, so these files are ordered as by islands that lack the rule `grouped`.
@@ -82,7 +88,7 @@ export function openWhole(places: readonly (string | TextFile)[], field?: string
   return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
 }
 
-const wholePart = (file: CorpusFile, field: string | undefined, options: ReadOptions): FilePart => ({
+const wholePart = (file: CorpusFile, field: NamedFields | undefined, options: ReadOptions): FilePart => ({
   file,
   field,
   options,
@@ -99,7 +105,7 @@ const SURVEYED_BYTES = 2 ** 28;
  */
 export function readingNotices(
   files: readonly CorpusFile[],
-  field?: string,
+  field?: NamedFields,
   options: ReadOptions = {},
 ): readonly string[] {
   const report = new ReadingReport();
@@ -122,7 +128,7 @@ export function readingNotices(
 /** The records that are checked before a run starts. */
 export function surveyedRecords(
   files: readonly CorpusFile[],
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: ReadOptions,
   report?: ReadingReport,
 ): Generator<Document> {
@@ -130,7 +136,29 @@ export function surveyedRecords(
   return readParts(parts, false, 0, SURVEYED_BYTES, report);
 }
 
-function inspect(place: string | TextFile, field: string | undefined, options: ReadOptions): CorpusFile {
+/** Skips empty files, such as `__init__.py`, unless there are no others. The first file's notices count them. */
+function inspectAll(
+  places: readonly (string | TextFile)[],
+  field: NamedFields | undefined,
+  options: ReadOptions,
+): readonly CorpusFile[] {
+  const all = places.map((place) => normalized(place, field, options));
+  const empty = new Set(all.filter(({ file }) => statSync(file).size === 0));
+  const files = (empty.size === all.length ? all : all.filter((file) => !empty.has(file))).map((file): CorpusFile => {
+    const bytes = sizeOf(file);
+    return { ...file, bytes, documents: file.kind === 'lines' ? countLines(file, bytes).filled : 0 };
+  });
+  const report = new ReadingReport();
+  for (const { name } of empty) report.add('Skipped because it is empty', name, 'file');
+  if (empty.size > 0) files[0] = { ...files[0]!, notices: [...(files[0]!.notices ?? []), ...report.notices()] };
+  return files;
+}
+
+function normalized(
+  place: string | TextFile,
+  field: NamedFields | undefined,
+  options: ReadOptions,
+): Omit<CorpusFile, 'bytes' | 'documents'> {
   const { version = TEXT_READER_VERSION, folder } = options;
   const given: TextFile = typeof place === 'string' ? { file: place, name: place } : place;
   // `unpackFiles` converts the tables that hold text.
@@ -139,8 +167,7 @@ function inspect(place: string | TextFile, field: string | undefined, options: R
     kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field, version)) ? 'lines' : 'text';
   const text =
     version === 1 || given.hasPlaces === true ? given : normalizeFile(given, folder, kind === 'lines', version >= 5);
-  const bytes = sizeOf(text);
-  return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
+  return { ...text, kind };
 }
 
 function requireText(parts: readonly FilePart[]): void {

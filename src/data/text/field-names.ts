@@ -57,6 +57,3 @@ export const LABELS = ['label', 'labels', 'class', 'sentiment', 'intent'];
 /** Whether these are the fields of a text and its class. */
 export const isClassification = (fields: RecordFields): boolean =>
   fields.has([...CLASSIFIED_TEXTS, 'sentence1', 'premise']) && fields.has(LABELS);
-
-export const CLASSIFICATION_REMEDY =
-  'To train a text classifier, use your own PyTorch loop (docs/guides/pytorch.md). To make a language model write the label, name the fields "prompt" and "completion".';

@@ -27,6 +27,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { bytesOf, writeFileAtomic } from '../../util/files.ts';
 import { readRebuildable, withFields } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { type NamedFields, namesIn } from '../named-fields.ts';
 import { foldField, isObject } from '../record-fields.ts';
 import { columnRecords, MESSAGE_LIST, mayHoldColumns } from './column-json.ts';
 import { kindOf } from './corpus-files.ts';
@@ -156,7 +157,7 @@ const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head
 const SAMPLE_LINES = 3;
 
 /** Whether the first lines of a file are JSON objects with a known layout, or with the field that the run names. */
-export function beginsWithRecords(text: TextFile, field: string | undefined, version?: number): boolean {
+export function beginsWithRecords(text: TextFile, field: NamedFields | undefined, version?: number): boolean {
   if (!readBytes(text, 0, 64).includes(0x7b)) return false;
   const source: Source = { name: text.name, code: 'HELIO-1003' };
   const head = readBytes(text, 0, CHUNK_BYTES);
@@ -173,7 +174,7 @@ export function beginsWithRecords(text: TextFile, field: string | undefined, ver
     const names = Object.keys(record);
     return field === undefined
       ? layoutOfColumns(names, version) !== undefined
-      : names.map(foldField).includes(foldField(field));
+      : namesIn(field).every((name) => names.map(foldField).includes(foldField(name)));
   };
   return sample.length > 0 && sample.every(isRecord);
 }

@@ -8,11 +8,20 @@ import { INSTRUCTIONS, isBeforeV4, SYSTEM_PROMPTS } from './field-names.ts';
 import { takeChoices } from './multiple-choice.ts';
 import { chatOf, type Reading, textIn, turnsIn } from './record-reading.ts';
 
-/** A prompt and its completion: strings, lists of messages, or an Alpaca instruction with its input. */
-export function readPromptAndCompletion(reading: Reading, given: Field, isQuiz = false): Document | undefined {
+/**
+ * A prompt and its completion: strings, lists of messages, or an Alpaca instruction with its input.
+ *
+ * @param instruction the field that the run names as the prompt
+ */
+export function readPromptAndCompletion(
+  reading: Reading,
+  given: Field,
+  isQuiz = false,
+  instruction?: Field,
+): Document | undefined {
   const { fields, source, report, hasChatTemplate } = reading;
   const completion = isBeforeV4(reading.version) ? given : firstAnswerIn(given, reading);
-  const prompt = fields.take(reading.prompts);
+  const prompt = instruction ?? fields.take(reading.prompts);
   if (Array.isArray(prompt?.value) || Array.isArray(completion.value)) {
     const before = prompt === undefined ? [] : turnsIn(prompt, 'user', reading);
     return chatOf(reading, before, turnsIn(completion, ASSISTANT, reading));
@@ -21,7 +30,8 @@ export function readPromptAndCompletion(reading: Reading, given: Field, isQuiz =
   const choices = isQuiz ? takeChoices(fields, completion, source, report) : undefined;
   const joined = (): string => parts.map((part) => textIn(part, reading)).join('\n\n') + (choices?.lines ?? '');
   const text = choices?.letter ?? textIn(completion, reading);
-  const isInstruction = prompt !== undefined && INSTRUCTIONS.includes(foldField(prompt.name));
+  const isInstruction =
+    prompt !== undefined && (prompt === instruction || INSTRUCTIONS.includes(foldField(prompt.name)));
   const needsChat = fields.peek(['history', 'tools', 'functions', 'chat_template_kwargs', ...REASONING_FIELDS]);
   const system = fields.peek(SYSTEM_PROMPTS);
   const isChat = needsChat !== undefined || (hasChatTemplate === true && (isInstruction || system !== undefined));

@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { HelioError } from '../../util/errors.ts';
 import { type Conversation, hasStructuredData } from '../chat/conversation.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
+import type { NamedFields } from '../named-fields.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { type CorpusFile, type Document, type ReadOptions, surveyedRecords, TEXT_READER_VERSION } from './corpus.ts';
 import { isTableFile } from './corpus-files.ts';
@@ -39,7 +40,7 @@ export interface Readers {
  */
 export function readersFor(
   files: readonly CorpusFile[],
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: ReadOptions,
   tokenizer: Tokenizer,
   isSample = false,
@@ -60,7 +61,7 @@ export function readersFor(
 
 function readsAlike(
   files: readonly CorpusFile[],
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: ReadOptions,
   tokenizer: Tokenizer,
   acceptsStructured: () => boolean,

@@ -1,5 +1,7 @@
 import { CHAT_FIELDS } from '../chat/read-conversation.ts';
+import { type NamedFields, namesIn } from '../named-fields.ts';
 import { foldField } from '../record-fields.ts';
+import { missingFields } from './field-advice.ts';
 import {
   CHOICE_KEYS,
   CHOICES,
@@ -37,13 +39,13 @@ export function layoutOfColumns(columns: readonly string[], version?: number): '
 }
 
 /** The fields of a record that version 1 of the reader uses. */
-export const fieldsOf = (field: string | undefined): readonly string[] =>
-  field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [field, 'tools'];
+export const fieldsOf = (field: NamedFields | undefined): readonly string[] =>
+  field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [...namesIn(field), 'tools'];
 
 /** The columns of a Parquet file that `documentOfRecord` needs to see; none if no column holds text. */
 export function columnsToRead(
   columns: readonly string[],
-  field: string | undefined,
+  field: NamedFields | undefined,
   version?: number,
 ): readonly string[] {
   // Shards are cut by bytes of the converted file, so a version never changes its columns.
@@ -54,11 +56,12 @@ export function columnsToRead(
   };
   const { prompts, contexts, completions } = namesOf(version);
   const answers = [...MESSAGES, ...completions, ...sinceV4(CHOSEN)];
-  const choices = among(prompts).length === 0 ? [] : sinceV4([...CHOICES, ...choiceColumns(columns)]);
-  const main = field === undefined ? [...TEXT, ...answers, 'chosen', ...REJECTED, ...choices] : [field];
-  if (among(main).length === 0) return [];
+  const isPair = typeof field === 'object';
+  const choices = among(prompts).length === 0 && !isPair ? [] : sinceV4([...CHOICES, ...choiceColumns(columns)]);
+  const main = field === undefined ? [...TEXT, ...answers, 'chosen', ...REJECTED, ...choices] : namesIn(field);
+  if (among(main).length === 0 || missingFields(columns, field).length > 0) return [];
   // Skip media columns for plain-text records: the text does not need them, and they can be most of the file.
-  const isPlain = among([...answers, ...choices]).length === 0;
+  const isPlain = !isPair && among([...answers, ...choices]).length === 0;
   const others = [...prompts, ...contexts, ...CHAT_FIELDS, ...VERDICTS, ...WEIGHTS, ...MASKS, 'choices', 'options'];
-  return among([...main, ...others, ...sinceV4(CHOICE_KEYS), ...(isPlain ? [] : MEDIA)]);
+  return among([...main, ...(isPair ? choices : []), ...others, ...sinceV4(CHOICE_KEYS), ...(isPlain ? [] : MEDIA)]);
 }

@@ -3,20 +3,23 @@
  * Alpaca, ShareGPT and LLaMA-Factory. python/src/heliotrope/builtin/data/records.py does the same for text and prompts.
  * This file recognizes the layout; `prompt-records.ts` and `preference-pairs.ts` read the two with most variants.
  */
+
 import { plainNumber } from '../../formats/exact-json.ts';
 import { COMMENT, needsExactParse, parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { ASSISTANT, hasStructuredData } from '../chat/conversation.ts';
 import { asList } from '../chat/read-messages.ts';
 import type { DataKeys } from '../data-keys.ts';
+import { type NamedFields, type NamedPair, namesIn } from '../named-fields.ts';
 import { ReadingReport, shownName } from '../reading-report.ts';
 import { foldField, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
+import { columnsRemedy, correctFields } from './field-advice.ts';
 import {
   CHOICE_KEYS,
   CHOICES,
   CHOSEN,
-  CLASSIFICATION_REMEDY,
+  columnOf,
   isBeforeV4,
   isBeforeV5,
   isClassification,
@@ -56,7 +59,7 @@ export const COMMENTS_SKIPPED = 'Comments and code fences are skipped';
 export function documentOf(
   line: string,
   source: string,
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: RecordOptions = {},
 ): Document | undefined {
   const json = line.trim().replace(/,$/, '');
@@ -81,7 +84,7 @@ function documentOfJson(
   json: string,
   value: unknown,
   source: string,
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: RecordOptions,
 ): Document | undefined {
   if (typeof value === 'string') return documentOfRecord({ text: value }, source, undefined, options);
@@ -99,7 +102,9 @@ function documentOfJson(
   );
   // Beside a list of choices, a number is an index.
   const isIndex = (): boolean =>
-    field === undefined && !isBeforeV4(options.version) && new RecordFields(value, source).peek(CHOICES) !== undefined;
+    typeof field !== 'string' &&
+    !isBeforeV4(options.version) &&
+    new RecordFields(value, source).peek(CHOICES) !== undefined;
   if (numbers.length === 0 || isIndex()) return documentOfRecord(value, source, field, options);
   // A number is trained on as it is written: 1.50 keeps its zero, and a long integer its digits.
   const where = { name: source, code: 'HELIO-1003' } as const;
@@ -109,11 +114,12 @@ function documentOfJson(
 }
 
 const TEXT_FIELDS = new Set([...TEXT, ...Object.values(NAMES).flat()].map(foldField));
-const isTextField = (name: string, field: string | undefined): boolean =>
-  field === undefined ? TEXT_FIELDS.has(foldField(name)) : foldField(name) === foldField(field);
+const isTextField = (name: string, field: NamedFields | undefined): boolean =>
+  (typeof field !== 'string' && TEXT_FIELDS.has(foldField(name))) ||
+  namesIn(field).some((named) => foldField(named) === foldField(name));
 
 /**
- * The document of one record: the field that the run names, or text, or messages, or a prompt and its completion,
+ * The document of one record: the fields that the run names, or text, or messages, or a prompt and its completion,
  * or a preference pair.
  *
  * @example documentOfRecord({ instruction: 'Add.', input: '1 2', output: '3' }, 'a.parquet:1', undefined)
@@ -123,13 +129,18 @@ const isTextField = (name: string, field: string | undefined): boolean =>
 export function documentOfRecord(
   record: JsonObject,
   source: string,
-  field: string | undefined,
+  field: NamedFields | undefined,
   options: RecordOptions = {},
 ): Document | undefined {
   const fields = new RecordFields(isBeforeV4(options.version) ? record : withoutInputWrapper(record), source);
   const reading = { ...options, ...namesOf(options.version), fields, source };
   const { report } = reading;
-  const document = field === undefined ? readAnyLayout(reading, record) : readNamedField(reading, record, field);
+  const document =
+    field === undefined
+      ? readAnyLayout(reading, record)
+      : typeof field === 'string'
+        ? readNamedField(reading, record, field)
+        : readNamedPair(reading, record, field);
   if (document === undefined) return undefined;
   const isPlain = document.prompt === undefined && document.conversation === undefined;
   if (!isPlain) refuseUnsupported(reading);
@@ -154,6 +165,17 @@ function readNamedField(reading: Reading, record: JsonObject, name: string): Doc
   return chatOf(reading, prompt === undefined ? [] : turnsIn(prompt, 'user', reading), field.value);
 }
 
+function readNamedPair(reading: Reading, record: JsonObject, named: NamedPair): Document | undefined {
+  const { fields, version } = reading;
+  const missing = namesIn(named).find((name) => !fields.has([name, columnOf(name)]));
+  if (missing !== undefined) throw noText(reading, record, shownName(missing), correctFields(named, missing));
+  const [instruction, completion] = namesIn(named).map((name) => fields.remove(name));
+  if (completion === undefined)
+    return leftOut(reading, instruction === undefined ? 'there is no text' : 'the completion is empty');
+  const isQuiz = !isBeforeV4(version) && hasChoices(fields);
+  return readPromptAndCompletion({ ...reading, prompts: [] }, completion, isQuiz, instruction);
+}
+
 function readAnyLayout(reading: Reading, record: JsonObject): Document | undefined {
   const { fields, source, report, prompts, version } = reading;
   if (isBeforeV4(version)) refusePreferences(reading);
@@ -162,8 +184,7 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
   const isQuiz = text === undefined && !isBeforeV4(version) && hasChoices(fields);
   const completions = isQuiz ? ['answer', ...reading.completions, ...CHOICE_KEYS] : reading.completions;
   if (text !== undefined) {
-    if (isClassification(fields))
-      report?.add('Labels are not learned (a text classifier needs your own loop, see docs/guides/pytorch.md)', source);
+    if (isClassification(fields)) report?.add('Only "text" is read, and not the label beside it', source);
     const other = fields.peek([...MESSAGES, ...completions]);
     if (other !== undefined)
       report?.add(`All of "text" is trained on, and ${shownName(other.name)} beside it is not read`, source);
@@ -190,8 +211,7 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
     reading,
     record,
     '"text" that is a string, nor a "prompt" with its "completion", nor an "instruction" with its "output", nor "messages"',
-    ({ field }) =>
-      `Give each record one of these, or set ${field} to the text field.${isClassification(fields) ? ` ${CLASSIFICATION_REMEDY}` : ''}`,
+    columnsRemedy(Object.keys(record)),
   );
 }
 

@@ -13,16 +13,28 @@ const ALWAYS_NESTED = folded(...MESSAGES, ...MEDIA, ...CHOICES, ...TEMPLATE_INPU
 const TEXT_OR_MESSAGES = folded(...NAMES.prompts, 'completion', ...CHOSEN, ...REJECTED, 'text');
 const SIDES = folded(...CHOSEN, ...REJECTED);
 const LABELS = folded(...VERDICTS);
+/** A named column is read like any prompt, whatever its name would mean. `answers` remains a list of alternatives. */
+function roleOf(name: string, pair: readonly string[]): string {
+  const column = foldField(name);
+  return column !== 'answers' && pair.some((named) => foldField(named) === column) ? 'prompt' : column;
+}
+
 const ROLE = /["'](?:role|from)["']\s*:\s*["'](?:system|user|human|assistant|gpt|model)["']/;
 const CONTENT = /["'](?:content|value|parts|tool_calls)["']\s*:/;
 
 /**
  * @param isExact whether the values get the marks of `formats/exact-json.ts`
+ * @param pair the columns that the run names as the prompt and its completion
  * @throws HelioError HELIO-1003 if a cell begins as a list of messages but cannot be parsed
  */
-export function withNestedValues(cells: JsonObject, source: string, isExact = false): JsonObject {
+export function withNestedValues(
+  cells: JsonObject,
+  source: string,
+  isExact = false,
+  pair: readonly string[] = [],
+): JsonObject {
   const valueIn = (name: string, cell: string): unknown => {
-    const column = foldField(name);
+    const column = roleOf(name, pair);
     if (column === 'enablethinking') return flagIn(cell);
     if (!/^\s*[[{]/.test(cell)) return cell;
     if (ALWAYS_NESTED.has(column)) return parseLiteral(cell, source, isExact) ?? cell;
@@ -43,9 +55,9 @@ const flagIn = (cell: string): unknown =>
   /^\s*(?:true|false)\s*$/i.test(cell) ? /t/i.test(cell) : /^\s*[01](?:\.0)?\s*$/.test(cell) ? Number(cell) : cell;
 
 /** In training, a label of FALSE or 0 marks an answer to avoid. */
-export const withLabelFlags = (record: JsonObject): JsonObject =>
+export const withLabelFlags = (record: JsonObject, pair: readonly string[] = []): JsonObject =>
   Object.fromEntries(
-    Object.entries(record).map(([name, cell]) => [name, LABELS.has(foldField(name)) ? flagIn(String(cell)) : cell]),
+    Object.entries(record).map(([name, cell]) => [name, LABELS.has(roleOf(name, pair)) ? flagIn(String(cell)) : cell]),
   );
 
 const PYTHON_TOKEN = /'[^'\\]*(?:\\.[^'\\]*)*'|"[^"\\]*(?:\\.[^"\\]*)*"|True|False|None|(?<=['"}\]])\s+(?=['"{[])/gs;

@@ -19,9 +19,11 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { DataError } from '../data-keys.ts';
+import type { NamedFields } from '../named-fields.ts';
 import { parquetLines, parquetShape } from '../parquet.ts';
 import { shownName } from '../reading-report.ts';
 import { type CorpusCompression, compressionOf, isTableFile, kindOf } from './corpus-files.ts';
+import { noColumn } from './field-advice.ts';
 import { isBeforeV4, isBeforeV5 } from './field-names.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
 import { notText, tableLines } from './table-corpus.ts';
@@ -49,8 +51,8 @@ export function unpackedBy(input: ReadStream, decompressor: Duplex): AsyncIterab
 
 export interface UnpackOptions {
   readonly folder: string;
-  /** The text column of a Parquet file, if the run names one. */
-  readonly field: string | undefined;
+  /** The columns that the run names. */
+  readonly field: NamedFields | undefined;
   /** The version of the text reader, which decides the columns that are read; by default the newest. */
   readonly version?: number;
   /** Maximum decompression ratio, for output above {@link MIN_LIMIT_BYTES}. */
@@ -82,10 +84,11 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<TextFil
   if (isTableFile(file)) {
     if (version === 1) throw notText(file);
     const { lines, notices } = await tableLines(file, field, !isBeforeV5(version));
+    const rows = isBeforeV5(version) ? 'rows' : 'exact rows';
     const copy = await cachedCopy(
       file,
       'a table',
-      isBeforeV5(version) ? 'rows' : 'exact rows',
+      typeof field === 'object' ? [rows, field] : rows,
       () => inPieces(lines),
       options,
     );
@@ -162,14 +165,16 @@ function piecesOf(
       return unpackZstandard(file);
     case 'Parquet':
       return inPieces(
-        parquetLines(
-          file,
-          fieldsOf(field),
-          version === 1 ? undefined : (all) => columnsToRead(all, field, version),
-          !isBeforeV5(version),
-        ),
+        parquetLines(file, fieldsOf(field), (all) => parquetColumns(file, all, field, version), !isBeforeV5(version)),
       );
   }
+}
+
+function parquetColumns(file: string, all: readonly string[], field: NamedFields | undefined, version?: number) {
+  const columns =
+    version === 1 ? fieldsOf(field).filter((name) => all.includes(name)) : columnsToRead(all, field, version);
+  if (columns.length === 0) throw noColumn(`The corpus file ${file}`, all, field);
+  return columns;
 }
 
 function requireFile(file: string): { readonly size: number; readonly mtimeMs: number } {

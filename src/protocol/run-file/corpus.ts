@@ -27,6 +27,8 @@ export const isPrivate = z
     'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its training data.',
   );
 
+const fieldName = z.string().min(1).max(256).optional();
+
 export const corpusSchema = z.strictObject({
   paths: paths.describe(
     'Text files, folders or globs, relative to the run file: .txt, .md, .jsonl (one object per line with "text", or "prompt" and "completion"), optionally compressed as .gz or .zst, or .parquet. Also accepts URLs with a hash (https://HOST/FILE#sha256=HASH) and Hugging Face data sets (hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT).',
@@ -36,12 +38,13 @@ export const corpusSchema = z.strictObject({
     .describe(
       "Validation data, named like `paths`. Nothing is then held out of `paths`. Default: a folder's validation split, if it has one.",
     ),
-  field: z
-    .string()
-    .min(1)
-    .max(256)
-    .optional()
-    .describe('Field or column that holds the text. Default: "text", or "prompt" and "completion".'),
+  field: fieldName.describe('Field or column that holds the text. Default: "text", or "prompt" and "completion".'),
+  promptField: fieldName.describe(
+    "Field or column that holds the prompt, which is the user's message if the model has a chat template. Requires `completionField`.",
+  ),
+  completionField: fieldName.describe(
+    'Field or column that holds the answer to `promptField`: text, a number or a boolean. The loss covers only the answer.',
+  ),
   heldOut,
   packing: z
     .boolean()
@@ -51,3 +54,23 @@ export const corpusSchema = z.strictObject({
     ),
   private: isPrivate,
 });
+
+type FieldKeys = Pick<z.output<typeof corpusSchema>, 'field' | 'promptField' | 'completionField'>;
+
+/** Checks the keys that name fields, in `data` and in each of its sources. */
+export function checkFieldKeys(data: object, context: z.RefinementCtx): void {
+  const check = ({ field, promptField, completionField }: FieldKeys, ...at: readonly (string | number)[]): void => {
+    const refuse = (key: keyof FieldKeys, message: string): void =>
+      context.addIssue({ code: 'custom', path: [...at, key], message });
+    if ((promptField ?? completionField) === undefined) return;
+    if (field !== undefined) refuse('field', 'cannot be combined with promptField and completionField: remove it');
+    else if (promptField === undefined)
+      refuse('completionField', 'needs promptField too: name the field of the prompt');
+    else if (completionField === undefined)
+      refuse('promptField', 'needs completionField too: name the field of the answer');
+    else if (promptField.toLowerCase() === completionField.toLowerCase())
+      refuse('completionField', 'names the same field as promptField: name the field of the answer');
+  };
+  check(data);
+  for (const [i, source] of ((data as { sources?: FieldKeys[] }).sources ?? []).entries()) check(source, 'sources', i);
+}

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { corpusSchema, heldOut, isPrivate, paths } from './corpus.ts';
+import { checkFieldKeys, corpusSchema, heldOut, isPrivate, paths } from './corpus.ts';
 import { checkMixture, mixtureSchema } from './mixture.ts';
 
 export { DEFAULT_VALIDATION_FRACTION } from './corpus.ts';
@@ -119,6 +119,7 @@ export const dataSchema = z
     ownSchema,
   ])
   .superRefine(checkMixture)
+  .superRefine(checkFieldKeys)
   .describe(
     'Training data: text (a path, `paths` with options, or a mixture of `sources`), a table, or images. Omit it with model.architecture external, where islands load their own data.',
   );

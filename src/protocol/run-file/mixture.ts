@@ -24,6 +24,10 @@ const sourceSchema = z.strictObject({
   subset: z.string().min(1).max(256).optional().describe('Subset (configuration) of a Hub data set.'),
   split: z.string().min(1).max(256).optional().describe('Split of a Hub data set. Default: train.'),
   field: corpus.field.describe('Field or column that holds the text. Default: data.field.'),
+  promptField: corpus.promptField.describe('Field or column that holds the prompt. Default: data.promptField.'),
+  completionField: corpus.completionField.describe(
+    'Field or column that holds the answer. Default: data.completionField.',
+  ),
   weight: weight
     .optional()
     .describe(
@@ -166,14 +170,20 @@ export const phasesOf = ({ data }: WithData): readonly Phase[] => (data as TextD
 
 /** For each source of a mixture, the job with that source as its only data. Any other job is its own only source. */
 export function sourceJobs<T extends WithData>(job: T): readonly T[] {
-  const { sources, phases: _, ...common } = job.data as TextData;
+  const { sources, phases: _, field, promptField, completionField, ...common } = job.data as TextData;
   if (sources === undefined) return [job];
-  return sources.map(({ paths, field = common.field, validation, validationFraction, packing }) => ({
+  // A source that names a field inherits none of these keys.
+  const fieldsOf = (own: Pick<Source, 'field' | 'promptField' | 'completionField'>) => {
+    const keys = (own.field ?? own.promptField) === undefined ? { field, promptField, completionField } : own;
+    if (keys.promptField !== undefined) return { promptField: keys.promptField, completionField: keys.completionField };
+    return keys.field === undefined ? {} : { field: keys.field };
+  };
+  return sources.map(({ paths, validation, validationFraction, packing, ...own }) => ({
     ...job,
     data: {
       ...common,
       paths,
-      ...(field !== undefined && { field }),
+      ...fieldsOf(own),
       ...(validation && { validation }),
       heldOut: validationFraction ?? common.heldOut,
       packing: packing ?? common.packing,

@@ -59,6 +59,12 @@ export const REQUIREMENTS: readonly Requirement[] = [
     isUsedBy: ({ model }) => model.lora?.tokenRows !== undefined,
   },
   {
+    capability: 'prompt-fields',
+    feature: 'named prompt and answer fields (data.promptField)',
+    needsPyTorch: false,
+    isUsedBy: ({ data }) => 'promptField' in data && data.promptField !== undefined,
+  },
+  {
     capability: 'attn-factor',
     feature: 'a base model with rope_scaling.attn_factor',
     needsPyTorch: false,

@@ -2,8 +2,10 @@
  * Converts a mixture's weights, which are shares of tokens, into shares of rows, and its phases into ranges of rows.
  * With DPO, a row stands for a pair. Step `k` of the run reads the rows from `k * batchSize` on.
  */
+
 import type { SourceUsage } from '../../api-schemas/sources.ts';
 import type { Stage } from '../../coordinator/core/validation/source-losses.ts';
+import { namedFieldsOf } from '../../data/named-fields.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { cacheKeyOf, isHubDataset } from '../../data-loading/hub-dataset-files.ts';
@@ -115,9 +117,9 @@ export function withPhaseStarts(job: Job, schedule: Schedule): Job {
 
 /** Identifies the settings that decide a source's rows. Local files may move, and are identified by their hash. */
 export function sourceKeyOf(source: Job): string {
-  const { field, packing } = source.data as TextData;
+  const { packing } = source.data as TextData;
   const remote = allNamedData(source)
     .filter(isRemoteData)
     .map((named) => (isHubDataset(named) ? { ...parseDatasetName(named), cacheGB: undefined } : named));
-  return cacheKeyOf(remote, field, packing, heldOutShare(source));
+  return cacheKeyOf(remote, namedFieldsOf(source.data), packing, heldOutShare(source));
 }

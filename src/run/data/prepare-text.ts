@@ -2,6 +2,7 @@ import { statSync } from 'node:fs';
 import { namedTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
 import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
+import { namedFieldsOf } from '../../data/named-fields.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { newestReaderFor, readersFor } from '../../data/text/reader-version.ts';
@@ -54,6 +55,7 @@ import {
 } from './record-survey.ts';
 import { copyNotices, needsGrouping, overlapNotices, type SplitFiles } from './repeated-records.ts';
 import { trainingHash } from './training-files.ts';
+import { answerNotices, refuseUnlearnedLabels } from './unread-fields.ts';
 import { layoutNotices, validationHash } from './validation-files.ts';
 import { withValidationFraction } from './validation-size.ts';
 
@@ -82,7 +84,7 @@ export async function prepareText(
       'This run was started with data.sources, which its run.yaml no longer has.',
       'Restore them, or start a new run.',
     );
-  const { job, records, summarize } = await readText(asked, folder, given, isNew);
+  const { job, records, summarize } = await readText(asked, folder, given, isNew, false);
   return summarize(settle(records, job));
 }
 
@@ -95,11 +97,13 @@ export interface ReadText {
   summarize(settled: Job): DataSummary & { readonly preparation: TextPreparation };
 }
 
+/** @param isSource whether the text is a source of a mixture, whose labels are metadata */
 export async function readText(
   asked: Job,
   folder: string,
   given: Preparation | undefined,
   isNew: boolean,
+  isSource = true,
 ): Promise<ReadText> {
   const files = trustedFiles(asked, folder);
   const existing = given?.kind === 'text' ? given : namedTokenizer(asked, folder);
@@ -117,16 +121,17 @@ export async function readText(
     bytes > ANNOUNCED_BYTES && process.stderr.write(`${stage} ${bytesText(bytes)} of training data\n`);
   announce('reading');
   let corpus = await openJobCorpus(asked, files, options, validation);
-  const notices = isNew ? textNotices(asked, corpus, options) : [];
+  if (isNew && !isSource) await refuseUnlearnedLabels(asked, corpus.training.files);
+  const notices = isNew ? [...textNotices(asked, corpus, options), ...(await answerNotices(asked, corpus.files))] : [];
   const made = existing ?? trainTokenizer(asked, [corpus.training]);
   if (given === undefined && asked.tokenizer.chatTemplate !== undefined) {
     // The template changes how records are read, so the data are opened again.
     const templated = await withRunTemplate(asked, folder, made);
-    const text = await readText(asked, folder, templated.preparation, isNew);
+    const text = await readText(asked, folder, templated.preparation, isNew, isSource);
     return { ...text, summarize: (settled) => withNotices(templated.notices, text.summarize(settled)) };
   }
   const tokenizer = loaded ?? tokenizerOf(made);
-  const field = 'paths' in asked.data ? asked.data.field : undefined;
+  const field = namedFieldsOf(asked.data);
   const job = isNew ? withValidationFraction(asked, corpus.files, tokenizer, options) : asked;
   const isLarge = isNew
     ? usual === 'stratified' && isLargeFineTune(job, corpus)

@@ -1,3 +1,4 @@
+import { namedFieldsOf } from '../../data/named-fields.ts';
 import type { ReadingReport } from '../../data/reading-report.ts';
 import type { Document } from '../../data/text/document.ts';
 import { checkPairing } from '../../data/text/encode-pairs.ts';
@@ -111,7 +112,7 @@ export class SliceReader {
     };
     const documents = lines
       .flatMap((line) =>
-        orSkip(() => (typeof line === 'string' ? documentOf(line, source, this.#data.field, options) : line)),
+        orSkip(() => (typeof line === 'string' ? documentOf(line, source, namedFieldsOf(this.#data), options) : line)),
       )
       .flatMap((document) => orSkip(() => checkPairing(document, this.#job.dpo !== undefined)));
     let text: TokenizedText;

@@ -1,6 +1,8 @@
 /** Chooses how much text a new fine-tune holds out and validates on. It validates on all that it holds out. */
+
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { isDefault } from '../../config/draft.ts';
+import { namedFieldsOf } from '../../data/named-fields.ts';
 import { type CorpusFile, type Document, type ReadOptions, surveyedRecords } from '../../data/text/corpus.ts';
 import { countTokens } from '../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
@@ -36,7 +38,8 @@ export function withValidationFraction(
   const documents = records > 0 ? records : texts * data.heldOut >= 2 ? texts : Number.POSITIVE_INFINITY;
   if ((records > 0 && texts > 0) || MIN_RECORDS / documents >= data.heldOut) return job;
   const sample: Document[] = [];
-  for (const record of surveyedRecords(files, data.field, options)) if (sample.push(record) === MEASURED_RECORDS) break;
+  for (const record of surveyedRecords(files, namedFieldsOf(data), options))
+    if (sample.push(record) === MEASURED_RECORDS) break;
   const tokens =
     records > 0 ? (records * countTokens(tokenizer, sample)) / sample.length : sum('bytes') / BYTES_PER_TOKEN;
   const wanted = Math.max(MIN_RECORDS / documents, Math.max(job.evaluation.tokens, 2 * job.context) / tokens);

@@ -5,6 +5,7 @@ import type { Batch } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
 import { SPLIT_NOTICE } from '../../data/chat/turns.ts';
 import { DataError } from '../../data/data-keys.ts';
+import { fieldKeysOf, type NamedFields, namedFieldsOf } from '../../data/named-fields.ts';
 import { type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-text.ts';
 import { isMasked, MASKED, type TokenStream, targetsIn } from '../../data/token-stream.ts';
@@ -15,6 +16,7 @@ import { heldOutBatches } from '../../island/node/data/island-data.ts';
 import { sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { count, integer } from '../../util/format.ts';
+import { shellWord } from '../../util/platform/shell.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { mixedSplitNotices } from '../data/folder-data.ts';
@@ -40,6 +42,9 @@ export interface TextOptions {
   readonly context?: number;
   /** The field of the records that holds the text. */
   readonly field?: string;
+  /** The fields that hold a prompt and its answer. Both are set, or neither. */
+  readonly promptField?: string;
+  readonly completionField?: string;
 }
 
 /** The defaults depend on the kind of file alone, so that scores are comparable across models and runs. */
@@ -143,22 +148,26 @@ const targetsInSpans = (spans: readonly Span[]): number => spans.reduce((sum, sp
  * The text of the user's files. Each record is one sequence, and plain text is cut into windows that score each token once.
  *
  * @param positions the model's context
- * @param runField the run's `data.field`, which applies only to files that cannot be read without it
+ * @param runField the fields that the run names. A text field applies only to files that cannot be read without it,
+ * and a prompt and its answer apply to all files that have them.
  */
 export async function textOfFiles(
   files: readonly string[],
   tokenizer: Tokenizer,
   positions: number,
   options: TextOptions,
-  runField?: string,
+  runField?: NamedFields,
 ): Promise<EvaluationText> {
-  const { passages, notices } = await openPassages(files, tokenizer, options.field, runField);
+  const named = namedFieldsOf(options);
+  const { passages, notices } = await openPassages(files, tokenizer, named, runField);
   const plain = new Set(passages.files.filter(({ kind }) => kind === 'text').map(({ name }) => name));
   const kindOf = ({ source, rejected }: Document) =>
     plain.has(source) ? 'text' : rejected === undefined ? 'records' : 'pairs';
   const hasRecords = passages.files.some(({ kind }) => kind !== 'text');
-  if (options.field !== undefined && !hasRecords)
-    notices.push('--field has no effect, because the files are plain text.');
+  if (named !== undefined && !hasRecords)
+    notices.push(
+      `${typeof named === 'string' ? '--field' : '--prompt-field'} has no effect, because the files are plain text.`,
+    );
   let all: readonly (readonly Span[])[] = [];
   let [targets, characters] = [0, 0];
   for (const kind of ['text', 'records', 'pairs'] as const) {
@@ -192,24 +201,43 @@ export async function textOfFiles(
 async function openPassages(
   files: readonly string[],
   tokenizer: Tokenizer,
-  field: string | undefined,
-  runField: string | undefined,
+  field: NamedFields | undefined,
+  runField: NamedFields | undefined,
 ): Promise<{ readonly passages: Passages; readonly notices: string[] }> {
   const reading = readOptionsOf(TEXT_READER_VERSION, tokenizer);
-  const open = async (named: string | undefined, ...more: readonly string[]) => {
-    // The reader takes only the field from this job.
-    const job = resolveJob(parseRunFile(JSON.stringify({ data: { paths: 'text.txt', field: named } }), 'eval'), 'eval');
+  const open = async (named: NamedFields | undefined, ...more: readonly string[]) => {
+    // The reader takes only the fields from this job.
+    const job = resolveJob(
+      parseRunFile(JSON.stringify({ data: { paths: 'text.txt', ...fieldKeysOf(named) } }), 'eval'),
+      'eval',
+    );
     try {
       const passages = await openValidationText(job, '', files, reading);
       const read = textNotices(job, passages, reading);
-      return { passages, notices: [...mixedSplitNotices(files, process.cwd()), ...read, ...more] };
+      const fields = passages.files.some(({ kind }) => kind === 'lines') ? more : [];
+      return { passages, notices: [...mixedSplitNotices(files, process.cwd()), ...read, ...fields] };
     } catch (error) {
       throw error instanceof DataError
-        ? error.withKeys((keys) => ({ ...keys, paths: '--data', field: '--field' }))
+        ? error.withKeys((keys) => ({
+            ...keys,
+            paths: '--data',
+            field: '--field',
+            promptField: '--prompt-field',
+            completionField: '--completion-field',
+          }))
         : error;
     }
   };
   if (field !== undefined || runField === undefined) return open(field);
+  if (typeof runField === 'object') {
+    const flags = `--prompt-field ${shellWord(runField.prompt)} --completion-field ${shellWord(runField.completion)}`;
+    return open(runField, `Reading the run's prompt and answer fields. For another model, pass ${flags}.`).catch(
+      (error: unknown) =>
+        open(undefined, `The run's prompt and answer fields do not fit these files (${flags}).`).catch(() =>
+          Promise.reject(error),
+        ),
+    );
+  }
   return open(
     undefined,
     `The run's field "${runField}" is not applied to these files. To apply it, pass --field ${runField}.`,

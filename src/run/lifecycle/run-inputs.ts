@@ -87,7 +87,12 @@ function dataInputsOf(job: Job): Inputs {
   return {
     sources: digestOf([namedData(job), validationSources(job)].map((each) => [...new Set(each.map(identityOf))])),
     'data.heldOut': heldOutShare(job),
-    ...('paths' in data && { 'data.field': data.field, 'data.packing': data.packing }),
+    ...('paths' in data && {
+      'data.field': data.field,
+      'data.promptField': data.promptField,
+      'data.completionField': data.completionField,
+      'data.packing': data.packing,
+    }),
     ...('table' in data && { 'data.target': data.target }),
   };
 }
@@ -112,12 +117,14 @@ export function requireSameInputs(before: Inputs | undefined, now: Inputs): void
       'tokenizer.chatTemplate is set, but a run keeps the chat template with which it began.',
       'Remove it from its run.yaml, or start another run. Nothing was changed.',
     );
-  const key = Object.keys(before ?? {}).find(
-    (each) => Object.hasOwn(now, each) && !isDeepStrictEqual(before![each], now[each]),
+  // Versions up to 0.6.0 had no such key, so it was not set.
+  const earlier: Inputs = { ...before, 'data.promptField': before?.['data.promptField'] ?? null };
+  const key = Object.keys(before === undefined ? {} : earlier).find(
+    (each) => Object.hasOwn(now, each) && !isDeepStrictEqual(earlier[each], now[each]),
   );
   if (key === undefined) return;
   const shown = (value: unknown): string => (value === null ? 'not set' : String(value));
-  const was = before![key];
+  const was = earlier[key];
   const [what, remedy] = HASHED[key as keyof typeof HASHED] ?? [
     `${keyLabel(key)} is ${shown(now[key])}, but it was ${shown(was)} when this run was started.`,
     `${was === null ? 'Remove it' : `Set it back to ${shown(was)}`} in its run.yaml`,

@@ -24,6 +24,7 @@ CAPABILITIES: Final = (
     "expert-lora",
     "any-model-type",
     "router-loss",
+    "prompt-fields",
 )
 """Optional features of this side. `src/protocol/versions.ts` describes them."""
 

@@ -138,7 +138,9 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
             "Leave --data out, or join with the full island: heliotrope join LINK --data.",
         )
     rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
-    text = read_local_text(data, job["data"].get("field"), preparation)
+    keys = job["data"]
+    pair = (keys["promptField"], keys["completionField"]) if "promptField" in keys else None
+    text = read_local_text(data, keys.get("field"), preparation, pair)
     for notice in text.notices:
         logging.getLogger("heliotrope").warning("%s", notice)
     needed = context + 1 if packed else 2

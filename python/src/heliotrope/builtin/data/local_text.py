@@ -56,11 +56,14 @@ class LocalText:
     notices: tuple[str, ...] = ()
 
 
-def read_local_text(data: Path, field: str | None, preparation: Mapping[str, Any]) -> LocalText:
+def read_local_text(
+    data: Path, field: str | None, preparation: Mapping[str, Any], pair: tuple[str, str] | None = None
+) -> LocalText:
     """Read and tokenize local text.
 
     :param data: a text or JSON Lines file, or a folder of them
     :param field: the JSON field that holds the text; None selects `text`, or a prompt and its completion
+    :param pair: the JSON fields that hold a prompt and its completion, instead of `field`
     :raises HelioError: HELIO-1003 if there is no text, HELIO-1006 without a supported `tokenizers` package
     """
     encoder = _Encoder(preparation)
@@ -75,7 +78,9 @@ def read_local_text(data: Path, field: str | None, preparation: Mapping[str, Any
             f"{_READER_VERSION}.",
             "Install the version of Heliotrope that the host has.",
         )
-    options = RecordOptions(field, _has_chat_template(preparation), encoder.begin, preparation["endOfText"])
+    options = RecordOptions(
+        field, _has_chat_template(preparation), encoder.begin, preparation["endOfText"], pair=pair
+    )
     documents = (
         document
         for file in _files(data)
@@ -101,15 +106,19 @@ def read_documents(file: Path, options: RecordOptions, reader: int = 4) -> Itera
     if encoding == "windows-1252":
         options.report.add("Text that is not UTF-8 is read as Windows-1252", str(file), "file")
     text, changed = re.subn(r"\r\n?", "\n", text)
+    if not text:
+        options.report.add("Skipped because it is empty", str(file), "file")
+        return
     named = _LINES.search(file.name)
-    if named or (reader >= 3 and begins_with_records(text, options.text_field, reader)):
+    known = options.pair[0] if options.pair else options.text_field
+    if named or (reader >= 3 and begins_with_records(text, known, reader)):
         if not named:
             options.report.add("Read as JSON Lines, by content rather than by name", str(file), "file")
         skipped = partial(options.report.add, "Comments and code fences are skipped", str(file), "line")
         records = json_records(text, str(file), skipped)
         documents = (document_of(record, source, options, reader) for source, record in records)
         yield from (document for document in documents if document is not None)
-    elif text:
+    else:
         if changed:
             options.report.add("CRLF and CR line ends are read as LF", str(file), "line", changed)
         yield _Document(text)

@@ -6,7 +6,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any
 
@@ -95,6 +95,8 @@ class RecordOptions:
     begin_token: str | None = None
     end_token: str | None = None
     report: ReadingReport = field(default_factory=ReadingReport)
+    # The fields that the run names as the prompt and its completion.
+    pair: tuple[str, str] | None = None
 
 
 def _folded(name: str) -> str:
@@ -123,6 +125,12 @@ class _Record:
             if filled:
                 return name if name in filled else filled[0]
         return None
+
+    def remove(self, name: str) -> str | None:
+        """Like `peek`, and later calls do not find the field, so that its name has no other meaning."""
+        found = self.peek([name])
+        self._filled.pop(_folded(name), None)
+        return found
 
     def take(self, name: str) -> str:
         value = self.values[name]
@@ -175,11 +183,15 @@ def document_of(value: Any, source: str, options: RecordOptions, reader: int = 4
     :raises HelioError: HELIO-1003 for an unknown layout, or a field that training cannot honor
     """
     named = None if isinstance(value, str) else options.text_field
+    pair = options.pair if isinstance(value, dict) else None
     if not isinstance(value, dict):
         value = {"text" if isinstance(value, str) else "messages": value}
     record = _Record(value, source)
     names = _NAMES if reader >= 4 else _NAMES_V3
-    document = _any_layout(record, options, names) if named is None else _named_field(record, named)
+    if pair is not None:
+        document = _named_pair(record, pair, options, names)
+    else:
+        document = _any_layout(record, options, names) if named is None else _named_field(record, named)
     if isinstance(document, Document) and named is None and not _has_weight(record):
         document = "the weight is 0"
     if isinstance(document, str):
@@ -198,6 +210,26 @@ def _named_field(record: _Record, name: str) -> Document | str:
     return Document("") if record.values.get(name) == "" else f'"{name}" is empty'
 
 
+def _named_pair(
+    record: _Record, pair: tuple[str, str], options: RecordOptions, names: _Names
+) -> Document | str:
+    for name in pair:
+        if not record.has([name]):
+            remedy = _FULL_ISLAND_REMEDY if "." in name else "Give each record such a field."
+            raise record.refusal(f'has no "{name}"', remedy)
+    instruction, completion = map(record.remove, pair)
+    if completion is None:
+        return "there is no text" if instruction is None else "the completion is empty"
+    _refuse_choices(record, names, (instruction, completion))
+    return _pair(record, completion, options, replace(names, prompts=()), instruction)
+
+
+def _refuse_choices(record: _Record, names: _Names, named: Sequence[str | None] = ()) -> None:
+    columns = [name for name in record.unread if name not in named and _CHOICE_COLUMN.fullmatch(name)]
+    if names is _NAMES and (record.peek(["endings"]) or len(columns) > 1):
+        raise record.refusal("has choices, which this island cannot read", _FULL_ISLAND_REMEDY)
+
+
 def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Document | str:
     """Detect the record's layout. A string result is the reason for skipping the record."""
     preference = record.peek(_PREFERENCES)
@@ -212,9 +244,7 @@ def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Docum
         return Document(record.take(text))
     if record.peek(_MESSAGES):
         raise record.conversation()
-    has_choices = record.peek(["endings"]) or sum(map(bool, map(_CHOICE_COLUMN.fullmatch, record.unread))) > 1
-    if names is _NAMES and has_choices:
-        raise record.refusal("has choices, which this island cannot read", _FULL_ISLAND_REMEDY)
+    _refuse_choices(record, names)
     has_pair = record.has(names.prompts) and record.has(names.completions)
     if has_pair and (completion := record.peek(names.completions)):
         if _folded(completion) == "rewardmodel":
@@ -232,9 +262,11 @@ def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Docum
     )
 
 
-def _pair(record: _Record, completion: str, options: RecordOptions, known: _Names) -> Document:
-    prompt, system = record.peek(known.prompts), record.peek(_SYSTEM)
-    is_instruction = prompt is not None and _folded(prompt) in _INSTRUCTIONS
+def _pair(
+    record: _Record, completion: str, options: RecordOptions, known: _Names, instruction: str | None = None
+) -> Document:
+    prompt, system = instruction or record.peek(known.prompts), record.peek(_SYSTEM)
+    is_instruction = prompt is not None and (prompt == instruction or _folded(prompt) in _INSTRUCTIONS)
     if record.peek(_CHAT_ONLY) or (options.has_chat_template and (is_instruction or system)):
         raise record.conversation()
     if other := record.peek(_NOT_IN_PROMPT):

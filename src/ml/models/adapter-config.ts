@@ -65,7 +65,7 @@ export function readAdapterConfig(folder: string): AdapterConfig {
     throw unusableModel(
       file,
       `task_type is ${JSON.stringify(json.task_type)}, but must be CAUSAL_LM`,
-      'Train other tasks in your own PyTorch loop: see docs/guides/pytorch.md.',
+      'To train a classifier, name a whole model instead: see docs/guides/classifiers.md. For other tasks, see docs/guides/pytorch.md.',
     );
   const [refused] = [
     ...(json.peft_type === 'LORA' ? [] : ['peft_type']),

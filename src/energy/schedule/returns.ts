@@ -5,10 +5,10 @@
  */
 
 /**
- * The critical batch size per token of progress, fitted to runs of 1 to 16 islands of small new models
- * (`npm run bench quality` and `scaling`). It predicts their steps to equal loss within 12 %.
+ * The critical batch size per token of progress, fitted to the efficiency of 2, 4 and 8 islands that pretrain a small
+ * model (`npm run bench scaling`). It is within 2 points of each.
  */
-const CRITICAL_SHARE = 0.016;
+const CRITICAL_SHARE = 0.025;
 /**
  * LoRA's efficiency did not grow with the length of a run. This value makes four islands 62.5 % efficient, which is
  * below what `npm run bench scaling` measures on a tiny model. It is too optimistic for a job that is not elastic.

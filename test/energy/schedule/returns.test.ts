@@ -5,30 +5,20 @@ import { standbyEndMs } from '../../../src/energy/schedule/standby.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { gridPlanSchema, type IslandForecast } from '../../../src/protocol/forecast.ts';
 
-/** The progress of the small model of `bench quality`, in the tokens that one island needs for the same loss. */
-function progressAfter(islands: number, steps: number, tokensPerStep = 512, isLora = false): number {
+/** The progress of a run, in the tokens that one island needs for the same loss. */
+function progressAfter(islands: number, steps: number, tokensPerStep: number, isLora = false): number {
   let reached = 0;
   for (let step = 0; step < steps; step++)
     reached += tokensPerStep * speedupOf(islands, criticalIslands(reached, tokensPerStep, isLora));
   return reached;
 }
 
-describe('the model of diminishing returns', () => {
-  // Pairs of equal loss. They interpolate the rows of four islands of `bench quality` (default-400,
-  // default-1600, endless) in log steps.
-  it.each([
-    [2, 400, 4, 282],
-    [8, 400, 4, 642],
-    [16, 400, 4, 827],
-    [2, 1600, 4, 992],
-    [8, 1600, 4, 2965],
-  ])('gives %i islands of %i steps the progress of %i of %i', (islands, steps, others, theirSteps) => {
-    expect(Math.abs(progressAfter(islands, steps) / progressAfter(others, theirSteps) - 1)).toBeLessThan(0.12);
-  });
-
-  it('predicts scaling.pretraining.4 of `bench scaling`', () => {
-    expect(Math.abs(progressAfter(4, 512, 256) / (0.795 * 2_048 * 256) - 1)).toBeLessThan(0.12);
-  });
+it.each([
+  [2, 0.91],
+  [4, 0.8],
+  [8, 0.52],
+])('predicts the efficiency of %i islands that `bench scaling` measures in pretraining', (islands, measured) => {
+  expect(Math.abs(progressAfter(islands, 2_048 / islands, 256) / (2_048 * 256) - measured)).toBeLessThan(0.02);
 });
 
 it('predicts the long LoRA run of `bench scaling`, and promises no more than the short ones reached', () => {

@@ -244,7 +244,7 @@ describe('the limit on islands', () => {
 
   it('rises as a run progresses, also after a restart', () => {
     const state = initialState({ ...settingsFor(), limitsIslands: true });
-    expect([0, 150_000, 5_000_000].map((merged) => training(state, merged))).toEqual([1, 4, 8]);
+    expect([0, 150_000, 5_000_000].map((merged) => training(state, merged))).toEqual([1, 6, 8]);
   });
 
   it('does not apply to a run that began without it', () => {

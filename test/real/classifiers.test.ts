@@ -27,7 +27,7 @@ describe.skipIf(PYTHON === undefined)('a published checkpoint', () => {
     const texts = ["It's GREAT, naïve as it is! 😀", 'awful', '很好 très  bien\nokay'];
     const file = path.join(folder, 'new.jsonl');
     writeFileSync(file, texts.map((text) => JSON.stringify({ text })).join('\n'));
-    await expectPipeline(await trained(name, 'reviews.csv', 8), [file], 'text', texts);
+    await expectPipeline(await trained(name, 'reviews.csv', 24), [file], 'text', texts);
   });
 
   it.each(['microsoft/resnet-50', 'timm/resnet18.a1_in1k', 'facebook/dinov2-small'])(

@@ -39,7 +39,8 @@ export function readClassifierBase(folder: string): { config: JsonObject; proces
   const config = safeConfig({ ...withoutHead(json), model_type: typeOf(json) });
   const file = path.join(folder, PROCESSOR);
   const processor = existsSync(file) && { [PROCESSOR]: safeConfig(readConfig(file).json) };
-  return { config, processorFiles: { 'config.json': config, ...processor } };
+  // The processor of timm is built from the config, which must then have some number of classes.
+  return { config, processorFiles: { 'config.json': { ...config, num_classes: 1 }, ...processor } };
 }
 
 const PROBLEM_TYPES = {

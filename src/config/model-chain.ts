@@ -188,7 +188,7 @@ export function baseMetadata(base: string): Readonly<Record<string, string>> {
 
 /**
  * An adapter names its base by path, but the model at that path may have been replaced since. A folder with another name
- * is the user's choice, and is not checked.
+ * is the user's choice, and is not checked, unless it is that run after it was renamed to NAME-1, NAME-2, ….
  *
  * @returns a warning if the adapter has no {@link baseMetadata}, and its base is newer
  * @throws HelioError HELIO-3001 if the base has changed
@@ -198,7 +198,8 @@ export function checkAdapterBase(adapter: string, base: string): readonly string
   const opened = orUndefined(() => openSafetensors(file));
   opened?.close();
   const { base_name: name, base_sha256: checksum } = opened?.metadata ?? {};
-  if (checksum !== undefined && name === path.basename(base) && existsSync(base)) {
+  const isRenamed = existsSync(path.join(base, 'run.yaml')) && name === path.basename(base).replace(/-\d+$/, '');
+  if (checksum !== undefined && (name === path.basename(base) || isRenamed) && existsSync(base)) {
     if (checksum === modelChecksum(modelChain(base))) return [];
     throw new BaseReferenceError(
       'HELIO-3001',

@@ -35,10 +35,11 @@ import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
 import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
-import { createRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
+import { refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf, runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
+import { replaceRunFolder } from '../../run-folder/run-references.ts';
 import { isRunSecret, secretFile } from '../../run-folder/run-secrets.ts';
 import { openStores, openStoresToRead } from '../../run-folder/stores.ts';
 import { refuseTruncated } from '../../run-folder/truncated-files.ts';
@@ -291,7 +292,7 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     await verifyBlobs(path.join(unpacked, BLOBS), blobsOf(history));
     const damagedReceipts = asHost ? await countDamagedReceipts(unpacked) : undefined;
     refuseOtherFiles(path.join(runs, job.name));
-    const made = createRunFolder(runs, job.name);
+    const made = replaceRunFolder(runs, job.name);
     const { folder, keptAs } = made;
     unlock = made.unlock;
     await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost });

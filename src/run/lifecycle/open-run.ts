@@ -11,9 +11,10 @@ import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
-import { createRunFolder, type NewRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
+import { type NewRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { refuseLostRunId } from '../../run-folder/run-identity.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
+import { replaceRunFolder, withResolvedModel } from '../../run-folder/run-references.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
 import { spillBytes } from '../../util/float-files.ts';
@@ -84,7 +85,7 @@ export async function openRun(
     origin.kind === 'file'
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
-  const asked = { ...job, islands: islands ?? job.islands };
+  const asked = { ...withResolvedModel(job, dataFolder, origin.runs), islands: islands ?? job.islands };
   const { job: chosen, notices } = isOpen ? withOpenEncoding(asked) : { job: asked, notices: [] };
   checkTrackers(chosen);
   checkHubLogin(chosen);
@@ -99,7 +100,7 @@ export async function openRun(
   const made = await closingOnError(prepared, () => {
     if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
     if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
-    return createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
+    return replaceRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   });
   const { folder, keptAs } = made;
   // An earlier run of this name has just been renamed, and the base model may be that run or its adapter.

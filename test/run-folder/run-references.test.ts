@@ -1,0 +1,63 @@
+/** A run keeps its base when `latest` moves, and when the base's name is given to a new run. */
+import { cpSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
+import { openModel, requireSameBase } from '../../src/config/model-chain.ts';
+import { storedJobOf } from '../../src/config/run-file.ts';
+import { type OpenedRun, openRun, releaseRun } from '../../src/run/lifecycle/open-run.ts';
+import { lockRun } from '../../src/run-folder/run-lock.ts';
+import { replaceRunFolder } from '../../src/run-folder/run-references.ts';
+import { writeLanguageRuns } from '../host/inference/models.ts';
+
+let [root, runs] = ['', ''];
+const inRuns = (...names: string[]): string => path.join(runs, ...names);
+const baseOfAdapter = (): string =>
+  JSON.parse(readFileSync(inRuns('chat/adapter/adapter_config.json'), 'utf8')).base_model_name_or_path;
+
+/** The run `chat` is a fine-tune of the run `text`. */
+beforeEach(async () => {
+  root = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-references-')));
+  runs = mkdtempSync(path.join(root, 'runs-'));
+  await writeLanguageRuns(runs);
+});
+afterEach(() => rmSync(root, { recursive: true }));
+
+it('a run follows its base to the new name, however often the old one is used again', () => {
+  const before = storedJobOf(inRuns('chat'));
+  for (const _ of [1, 2]) {
+    replaceRunFolder(runs, 'text').unlock();
+    cpSync(inRuns('text-1/run.yaml'), inRuns('text/run.yaml'));
+    const job = storedJobOf(inRuns('chat'));
+    expect(job).toEqual({ ...before, model: { ...before.model, base: '../text-1' } });
+    expect(requireSameBase(job, inRuns('chat'))).toBe(before.model.baseSha256);
+    expect(baseOfAdapter()).toBe(inRuns('text-1'));
+    openModel(inRuns('chat/adapter')).close();
+  }
+  cpSync(inRuns('chat/model.safetensors'), inRuns('text-1/model.safetensors'));
+  expect(() => openModel(inRuns('chat/adapter'))).toThrow('has changed since the adapter');
+});
+
+it('the base of a run that is being trained is not renamed, but other runs are', () => {
+  cpSync(inRuns('text'), inRuns('tex'), { recursive: true });
+  onTestFinished(lockRun(inRuns('chat')));
+  expect(() => replaceRunFolder(runs, 'text')).toThrow('the run chat builds on it');
+  replaceRunFolder(runs, 'tex').unlock();
+  expect(baseOfAdapter()).toBe(inRuns('text'));
+});
+
+it.each([
+  ['second', 'latest', '../chat'],
+  ['second', 'latest/adapter', '../chat/adapter'],
+  ['chat', 'latest', '../chat-1'],
+])('the new run %s on %s stores the base %s', async (name, base, stored) => {
+  symlinkSync('chat', inRuns('latest'), 'junction');
+  const file = path.join(root, 'new.yaml');
+  writeFileSync(path.join(root, 'a.txt'), 'The sun rose and the island trained until it set.\n'.repeat(600));
+  writeFileSync(file, JSON.stringify({ name, model: inRuns(base), data: 'a.txt', evaluation: { tokens: 128 } }));
+  const opened = (await openRun({ kind: 'file', file, runs })) as OpenedRun;
+  releaseRun(opened);
+  expect(storedJobOf(opened.folder).model.base).toBe(stored);
+  // Saving the model repeats this check, after `latest` has moved.
+  requireSameBase(opened.prepared.job, opened.prepared.dataFolder);
+});

@@ -16,6 +16,13 @@ const CONTROL_IN_JSON = /[\u007f-\u009f]|[\p{Bidi_Control}\u2028\u2029]/gu;
 /** Replaces control characters with spaces; keeps newlines and tabs. */
 export const plain = (text: string): string => text.replace(ANY_CONTROL, ' ');
 
+/** Runs of text between the implicit direction marks, which right-to-left text needs and which override nothing. */
+const BETWEEN_MARKS = /[^\u200e\u200f\u061c]+/g;
+
+/** A model's text for a stream: a pipe or file gets it unchanged, and a terminal gets no control characters. */
+export const modelText = (text: string, { isTTY }: { readonly isTTY?: boolean }): string =>
+  isTTY === true ? text.replace(BETWEEN_MARKS, plain) : text;
+
 /** Like `plain`, but keeps this program's color codes. Pass untrusted text through `sanitized` first. */
 export const coloured = (text: string): string =>
   text.replace(CONTROL_OR_OWN_COLOR, (_, color: string | undefined) => color ?? ' ');

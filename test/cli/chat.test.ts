@@ -4,15 +4,17 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import OpenAI from 'openai';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
-import { Conversation } from '../../src/cli/chat/conversation.ts';
+import { Conversation, type ConversationOptions } from '../../src/cli/chat/conversation.ts';
 import { listen } from '../../src/cli/common/listen.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
 import { hostApi } from '../../src/host/api/api.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
+import { modelSampling } from '../../src/host/inference/model-sampling.ts';
 import { localOpenAiApi } from '../../src/host/openai/local-server.ts';
 import { OPENAI_ADAPTER } from '../../src/host/openai/routes.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
+import { modelText } from '../../src/util/terminal-text.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
 
 const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-chat-'));
@@ -62,13 +64,58 @@ afterAll(() => rmSync(runs, { recursive: true }));
 it('a conversation has its earlier turns in the prompt, until it is cleared', async () => {
   const conversation = new Conversation(folder, { tokens: 6, temperature: 0 }, { json: true, runs, environment: {} });
   onTestFinished(() => conversation.close());
-  const ask = async () =>
-    JSON.parse((await printedBy(() => conversation.ask(QUESTION, new AbortController().signal))).stdout);
+  const ask = async (message = 'sun') =>
+    JSON.parse((await printedBy(() => conversation.ask(message, new AbortController().signal))).stdout);
+  expect((await ask(QUESTION)).answer).toBe(expected.trimStart());
+  conversation.clear();
   const [first, second] = [await ask(), await ask()];
-  expect(first.answer).toBe(expected.trimStart());
   expect(second.promptTokens).toBeGreaterThan(2 * first.promptTokens);
   conversation.clear();
   expect((await ask()).promptTokens).toBe(first.promptTokens);
+});
+
+const asker = (options: ConversationOptions, model = folder) => {
+  const conversation = new Conversation(model, options, { json: true, runs, environment: {} });
+  onTestFinished(() => conversation.close());
+  return async (message = QUESTION) => {
+    const { stdout, stderr } = await printedBy(() => conversation.ask(message, new AbortController().signal));
+    return { ...JSON.parse(stdout), stderr };
+  };
+};
+
+it('a long conversation drops whole turns, and keeps its system prompt', async () => {
+  const ask = asker({ system: 'The sun set.', tokens: 6, temperature: 0 });
+  const first = await ask();
+  // The context of 64 tokens has no room for a second turn after this one.
+  const long = 'The sun rose. '.repeat(6);
+  await ask(long);
+  const last = await ask();
+  expect(last.stderr).toContain('The 2 oldest messages were left out');
+  expect(last).toMatchObject({ promptTokens: first.promptTokens, answer: first.answer });
+  await expect(ask(long.repeat(5))).rejects.toMatchObject({ code: 'HELIO-1003' });
+});
+
+it("samples as the model's generation_config.json says, unless an option replaces it", async () => {
+  const copy = path.join(runs, '.sampling');
+  cpSync(folder, copy, { recursive: true });
+  const answer = async (config: object, options: Partial<ConversationOptions> = {}): Promise<string> => {
+    writeFileSync(path.join(copy, 'generation_config.json'), JSON.stringify(config));
+    return (await asker({ tokens: 6, seed: 1, ...options }, copy)()).answer;
+  };
+  const greedy = expected.trimStart();
+  for (const config of [{ do_sample: false }, { do_sample: true, top_k: 1 }, { top_p: 1e-6 }, { temperature: 0 }])
+    expect(await answer(config)).toBe(greedy);
+  expect(await answer({ top_k: 1 }, { topK: 0 })).not.toBe(greedy);
+  expect(await answer({ do_sample: false }, { temperature: 1 })).not.toBe(greedy);
+  expect(await answer({ top_k: null, temperature: 'warm' })).toBe(await answer({}, { temperature: 0.8 }));
+  writeFileSync(path.join(copy, 'generation_config.json'), '{"repetition_penalty": 1.1, "min_p": 0}');
+  expect(modelSampling(copy).unsupported).toEqual(['repetition_penalty']);
+});
+
+it("a pipe gets a model's text unchanged, and a terminal gets its direction marks but no controls", () => {
+  const text = 'שלום\u200f!\r\u202e\u001b[2J';
+  expect(modelText(text, {})).toBe(text);
+  expect(modelText(text, { isTTY: true })).toBe('שלום\u200f!   [2J');
 });
 
 it('a model without a chat template is sent to `sample`', async () => {
@@ -83,6 +130,31 @@ it("`chat --serve` answers OpenAI's client, with its key and for its model only"
   expect((await client.models.list()).data.map(({ id }) => id)).toEqual(['chat']);
   await expect(client.withOptions({ apiKey: 'other' }).models.list()).rejects.toMatchObject({ status: 401 });
   await expect(client.chat.completions.create({ ...REQUEST, model: 'text' })).rejects.toMatchObject({ status: 404 });
+
+  const once = client.withOptions({ maxRetries: 0 });
+  const batch = await Promise.all(Array.from({ length: 16 }, () => once.chat.completions.create(REQUEST)));
+  expect(batch.map(({ choices }) => choices[0]!.message.content)).toEqual(Array(16).fill(expected));
+  const full = await client.chat.completions.create({ ...REQUEST, max_tokens: 500 });
+  expect([full.choices[0]!.finish_reason, full.usage!.total_tokens]).toEqual(['length', 64]);
+});
+
+it('`chat --serve` answers a CORS preflight, and a web page still needs the key', async () => {
+  const { app, close } = localOpenAiApi({ id: 'chat', folder }, 'key', fail);
+  onTestFinished(close);
+  const send = (method: string, headers: Record<string, string>) =>
+    app.request('/openai/v1/models', { method, headers: { origin: 'https://page.example', ...headers } });
+  const preflight = await send('OPTIONS', {
+    'access-control-request-method': 'GET',
+    'access-control-request-headers': 'authorization,x-stainless-os',
+  });
+  expect([preflight.status, await preflight.text()]).toEqual([204, '']);
+  expect(preflight.headers.get('access-control-allow-headers')).toBe('authorization,x-stainless-os');
+  const [refused, answered] = [await send('GET', {}), await send('GET', { authorization: 'Bearer key' })];
+  expect([refused.status, answered.status]).toEqual([401, 200]);
+  for (const { headers } of [preflight, refused, answered]) {
+    expect(headers.get('access-control-allow-origin')).toBe('*');
+    expect(headers.has('access-control-allow-credentials')).toBe(false);
+  }
 });
 
 it('a host without a community offers the runs that a token may see', async () => {

@@ -3,20 +3,25 @@ import { randomInt } from 'node:crypto';
 import { availableParallelism, tmpdir } from 'node:os';
 import pc from 'picocolors';
 import type { Message } from '../../data/chat/conversation.ts';
+import { modelSampling } from '../../host/inference/model-sampling.ts';
 import { savedWeights } from '../../host/inference/run-model.ts';
 import type { Progress, Weights } from '../../host/inference/tasks.ts';
 import { TextGeneration } from '../../host/inference/text-generation.ts';
-import { plain } from '../../util/terminal-text.ts';
+import { modelText } from '../../util/terminal-text.ts';
 import { type CommandContext, printJson, tell } from '../common/context.ts';
 
 export interface ConversationOptions {
   readonly system?: string;
   readonly tokens: number;
-  readonly temperature: number;
+  /** The three sampling settings default to the model's own. */
+  readonly temperature?: number;
   readonly topK?: number;
   readonly topP?: number;
   readonly seed?: number;
 }
+
+/** For a model that recommends none. */
+const DEFAULT_TEMPERATURE = 0.8;
 
 /** Streams each answer to stdout, and its reasoning to stderr. The model stays loaded until `close`. */
 export class Conversation {
@@ -28,7 +33,7 @@ export class Conversation {
 
   constructor(folder: string, options: ConversationOptions, context: CommandContext) {
     this.#weights = savedWeights(folder);
-    this.#options = options;
+    this.#options = { temperature: modelSampling(folder).temperature ?? DEFAULT_TEMPERATURE, ...options };
     this.#context = context;
   }
 
@@ -49,18 +54,22 @@ export class Conversation {
       reply[part] += text;
       if (json) return;
       if (endsReasoning) process.stderr.write('\n');
-      // Model output is untrusted and may contain terminal control characters.
-      if (part === 'answer') process.stdout.write(plain(text));
-      else process.stderr.write(dim(plain(text)));
+      if (part === 'answer') process.stdout.write(modelText(text, process.stdout));
+      else process.stderr.write(dim(modelText(text, process.stderr)));
     };
     const chat = { messages, tools: [], variables: {} };
-    const generation = { model: 'trained', chat, maxTokens, temperature, topK, topP, seed } as const;
+    const limits = { maxTokens, dropsOldTurns: true, needsWholeInput: true };
+    const generation = { model: 'trained', chat, ...limits, temperature, topK, topP, seed } as const;
     const task = { kind: 'generate', weights: this.#weights, generation, threads: availableParallelism() } as const;
-    const { promptTokens, completionTokens } = await this.#generation.run(task, report, signal);
-    this.#turns = [...turns, { role: 'assistant', content: reply.answer }];
-    if (json) printJson({ run: this.#weights.folder, ...reply, seed, promptTokens, completionTokens });
+    const generated = await this.#generation.run(task, report, signal);
+    const { promptTokens, completionTokens, isContextFull, droppedMessages = 0 } = generated;
+    const finishReason = isContextFull || completionTokens >= maxTokens ? 'length' : 'stop';
+    this.#turns = [...turns.slice(droppedMessages), { role: 'assistant', content: reply.answer }];
+    if (json) printJson({ run: this.#weights.folder, ...reply, seed, promptTokens, completionTokens, finishReason });
     else process.stdout.write('\n');
-    if (completionTokens >= maxTokens) tell(`The answer was cut at ${maxTokens} tokens. --tokens raises the limit.`);
+    if (droppedMessages > 0) tell(`The ${droppedMessages} oldest messages were left out, to fit the model's context.`);
+    if (isContextFull) tell("The answer was cut, because it filled the model's context.");
+    else if (finishReason === 'length') tell(`The answer was cut at ${maxTokens} tokens. --tokens raises the limit.`);
   }
 
   clear(): void {

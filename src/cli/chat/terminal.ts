@@ -60,7 +60,7 @@ export async function converse(conversation: Conversation): Promise<void> {
     try {
       await conversation.ask(message, answering.signal);
     } catch (error) {
-      // The chat template has refused this message. The conversation is intact.
+      // The message is too long, or the chat template has refused it. The conversation is intact.
       if (!(error instanceof HelioError) || error.code !== 'HELIO-1003') throw error;
       tell(`${error.what} ${error.remedy}`);
     }

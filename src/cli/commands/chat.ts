@@ -2,6 +2,7 @@ import { realpathSync } from 'node:fs';
 import path from 'node:path';
 import { text as readAll } from 'node:stream/consumers';
 import { requireEngineFor } from '../../engine-choice/open-inference.ts';
+import { modelSampling } from '../../host/inference/model-sampling.ts';
 import type { LocalModel } from '../../host/openai/local-server.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
@@ -31,9 +32,21 @@ export function registerChat({ command, finish, context }: Registrar): void {
   )
     .option('--system <text>', 'system prompt')
     .option('--tokens <n>', 'maximum tokens per answer', whole(1, 100_000), 2_048)
-    .option('--temperature <t>', 'sampling temperature; 0 selects greedy decoding', number(0, 10), 0.8)
-    .option('--top-k <n>', 'sample from the n most likely tokens only', whole(1, 1_000_000))
-    .option('--top-p <p>', 'sample from the smallest set of tokens with total probability p', number(0, 1))
+    .option(
+      '--temperature <t>',
+      "sampling temperature; 0 selects greedy decoding; default: the model's own, or 0.8",
+      number(0, 10),
+    )
+    .option(
+      '--top-k <n>',
+      "sample from the n most likely tokens only, or from all with 0; default: the model's own",
+      whole(0, 1_000_000),
+    )
+    .option(
+      '--top-p <p>',
+      "sample from the smallest set of tokens with total probability p; default: the model's own",
+      number(0, 1),
+    )
     .option('--seed <n>', 'random seed; default: a new one for each answer', whole(0, 2 ** 32 - 1))
     .option('--serve', "serve OpenAI's chat API, and print the two variables that a client needs")
     .option('--host <address>', 'address to listen on; default: 127.0.0.1')
@@ -79,6 +92,8 @@ async function findChatModel(run: string, { runs }: CommandContext): Promise<Loc
     );
   requireEngineFor(model);
   for (const notice of [...notices, ...(await modelWarnings(folder))]) tell(sanitized(notice, 2_000));
+  const { unsupported } = modelSampling(folder);
+  if (unsupported.length > 0) tell(`Not applied from the model's generation_config.json: ${unsupported.join(', ')}.`);
   return { id: isRunFolder(folder) ? path.basename(folder) : run, folder };
 }
 

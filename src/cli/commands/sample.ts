@@ -14,7 +14,7 @@ import { generateText, promptIds } from '../../ml/inference/generate.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
 import { modelWarnings } from '../../run-folder/model-checks.ts';
-import { plain, sanitized } from '../../util/terminal-text.ts';
+import { modelText, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 
@@ -108,8 +108,7 @@ export async function sample(
   }).finally(close);
   let text = options.chat === true ? '' : prompt;
   const write = (piece: string): void => {
-    // Model output is untrusted and may contain terminal control characters.
-    if (!context.json) process.stdout.write(plain(piece));
+    if (!context.json) process.stdout.write(modelText(piece, process.stdout));
   };
   write(text);
   try {

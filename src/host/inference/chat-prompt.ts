@@ -54,3 +54,14 @@ export function chatPrompt(
     return withoutTools(`The tools were left out. ${error.what}`);
   }
 }
+
+/** Drops whole turns, oldest first, until the prompt has at most `maxTokens`. System messages and the last turn stay. */
+export function withNewestTurns(tokenizer: Tokenizer, chat: Chat, maxTokens: number): Chat {
+  let kept = chat;
+  while (chatPrompt(tokenizer, kept).ids.length > maxTokens) {
+    const [, second] = kept.messages.flatMap(({ role }, i) => (role === 'user' ? [i] : []));
+    if (second === undefined) break;
+    kept = { ...kept, messages: kept.messages.filter(({ role }, i) => i >= second || role === 'system') };
+  }
+  return kept;
+}

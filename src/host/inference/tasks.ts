@@ -29,13 +29,18 @@ export interface Upload {
 }
 
 /** The OpenAI adapter's additions to a request. */
-export type TextRequest = Generation & {
+export type TextRequest = Omit<Generation, 'temperature'> & {
+  /** With `chat`, the three sampling settings default to the model's own. */
+  readonly temperature?: number | undefined;
   readonly topP?: number | undefined;
+  /** 0 keeps all tokens. */
   readonly topK?: number | undefined;
   /** Replaces `messages`. The reply's text is then reported by `part`, and its tool calls with the result. */
   readonly chat?: Chat;
   /** Refuses an input that exceeds the context, instead of ignoring its beginning. */
   readonly needsWholeInput?: boolean;
+  /** With `chat`: leaves out the oldest turns, but no system message, until an answer has room. */
+  readonly dropsOldTurns?: boolean;
 };
 
 export interface TokenCounts {
@@ -46,6 +51,10 @@ export interface TokenCounts {
 export interface Generated extends TokenCounts {
   readonly calls?: readonly CalledTool[];
   readonly warnings?: readonly string[];
+  /** Whether the reply ended because it filled the model's context. */
+  readonly isContextFull?: boolean;
+  /** How many messages `dropsOldTurns` left out. */
+  readonly droppedMessages?: number;
 }
 
 export type Task = { readonly weights: Weights } & (

@@ -14,7 +14,8 @@ import type { InferenceEngine } from '../../ml/inference/inference-engine.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type ChatPrompt, chatPrompt } from './chat-prompt.ts';
+import { type ChatPrompt, chatPrompt, withNewestTurns } from './chat-prompt.ts';
+import { modelSampling } from './model-sampling.ts';
 import { openRunWeights } from './open-weights.ts';
 import { quantizationFor } from './quantization.ts';
 import type { Generated, Progress, Task, Weights } from './tasks.ts';
@@ -31,6 +32,9 @@ const STATUS_INTERVAL_MS = 60_000;
 /** Above this many float32 bytes, the base and the trained model are not held in memory together. */
 const MAX_SHARED_BYTES = 2 ** 31;
 
+/** The share of the context that old turns must leave to the answer, unless its limit is lower. */
+const ANSWER_SHARE = 1 / 4;
+
 /** Generates text for the inference process and `heliotrope chat`. Keeps one run's base and trained model loaded between requests. */
 export class TextGeneration {
   readonly #scratch: string;
@@ -45,7 +49,9 @@ export class TextGeneration {
     report: (progress: Progress) => void,
     signal: AbortSignal,
   ): Promise<Generated> {
-    const { messages, chat, maxTokens, temperature, topP = 1, topK, seed } = generation;
+    const { messages, chat, maxTokens, seed } = generation;
+    const own = chat === undefined ? undefined : modelSampling(weights.folder);
+    const { temperature = own?.temperature ?? 1, topP = own?.topP ?? 1, topK = own?.topK ?? 0 } = generation;
     const options = {
       prompt: generation.prompt ?? messages?.at(-1)?.content ?? '',
       history: messages?.slice(0, -1),
@@ -53,7 +59,7 @@ export class TextGeneration {
       tokens: maxTokens,
       temperature,
       topP,
-      ...(topK !== undefined && { topK }),
+      ...(topK > 0 && { topK }),
       seed,
       threads,
     };
@@ -68,17 +74,28 @@ export class TextGeneration {
       known !== undefined && known.model.contextLength >= withFullContext(known.model, needed).contextLength;
     const { engine, model } = isEnough ? known : await this.#load(weights, tokenizer, needed, threads, report);
     report({ kind: 'status', status: 'generating' });
-    if (chat !== undefined && prompt.ids.length >= model.contextLength)
-      prompt = chatPrompt(tokenizer, chat, model.contextLength);
+    const { contextLength } = model;
+    const kept =
+      chat !== undefined && generation.dropsOldTurns === true
+        ? withNewestTurns(tokenizer, chat, contextLength - Math.min(maxTokens, ANSWER_SHARE * contextLength))
+        : chat;
+    if (kept !== undefined && (kept !== chat || prompt.ids.length >= contextLength))
+      prompt = chatPrompt(tokenizer, kept, contextLength);
     const { length } = prompt.ids;
-    if (length > model.contextLength) {
-      const what = `The input has ${length} tokens, and the model's context is ${model.contextLength} tokens`;
+    if (length > contextLength) {
+      const what = `The input has ${length} tokens, and the model's context is ${contextLength} tokens`;
       if (generation.needsWholeInput === true) throw new HelioError('HELIO-1003', `${what}.`, 'Shorten the messages.');
       report({ kind: 'notice', notice: `${what}: the beginning is ignored.` });
     }
     let completionTokens = 0;
     try {
-      if (chat !== undefined) return await generateReply(engine, tokenizer, prompt, options, report, signal);
+      if (chat !== undefined) {
+        // Beyond its context, an engine would forget the older half of it, with the system prompt.
+        const tokens = Math.min(maxTokens, Math.max(1, contextLength - length));
+        const reply = await generateReply(engine, tokenizer, prompt, { ...options, tokens }, report, signal);
+        const isContextFull = tokens < maxTokens && reply.completionTokens === tokens;
+        return { ...reply, isContextFull, droppedMessages: chat.messages.length - kept!.messages.length };
+      }
       for await (const text of generateText(engine, tokenizer, options, () => completionTokens++)) {
         report({ kind: 'text', text });
         // Lets the piece be sent, and a cancellation arrive.

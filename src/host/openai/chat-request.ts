@@ -83,9 +83,9 @@ export const chatSchema = z.strictObject({
     .refine((messages) => !messages.at(-1)?.tool_calls?.length, 'the results of the last tool calls are missing'),
   max_completion_tokens: tokenLimit,
   max_tokens: tokenLimit,
-  temperature: z.number().min(0).max(2).default(1),
-  top_p: z.number().min(0).max(1).default(1),
-  top_k: z.int().min(-1).default(0),
+  temperature: z.number().min(0).max(2).optional(),
+  top_p: z.number().min(0).max(1).optional(),
+  top_k: z.int().min(-1).optional(),
   seed: wholeNumber.optional(),
   stop: z
     .union([stop, z.array(stop).max(MAX_STOPS)], `must be up to ${MAX_STOPS} short texts`)
@@ -131,8 +131,8 @@ export function generationOf(request: ChatRequest): TextRequest {
     },
     maxTokens: Math.min(request.max_completion_tokens, request.max_tokens),
     temperature: request.top_p === 0 ? 0 : request.temperature,
-    topP: request.top_p || 1,
-    topK: topK > 0 ? topK : undefined,
+    topP: request.top_p === 0 ? 1 : request.top_p,
+    topK: topK === -1 ? 0 : topK,
     seed: seed === undefined ? randomInt(2 ** 32) : seed >>> 0,
     needsWholeInput: true,
   };

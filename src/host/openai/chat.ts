@@ -127,10 +127,11 @@ function completeWith(
     else answer(cut.push(text));
     if (cut.isStopped) stopped.abort();
   };
-  return generate(report, stopped.signal).then(({ promptTokens, completionTokens, calls = [], warnings = [] }) => {
+  return generate(report, stopped.signal).then((generated) => {
+    const { promptTokens, completionTokens, calls = [], warnings = [], isContextFull = false } = generated;
     answer(cut.rest);
     const made = cut.isStopped ? [] : calls.slice(0, request.parallel_tool_calls ? undefined : 1);
-    const isCutOff = completionTokens >= maxTokens && !cut.isStopped;
+    const isCutOff = (completionTokens >= maxTokens || isContextFull) && !cut.isStopped;
     const usage = { prompt_tokens: promptTokens, completion_tokens: completionTokens };
     return {
       finish_reason: isCutOff ? 'length' : made.length > 0 ? 'tool_calls' : 'stop',

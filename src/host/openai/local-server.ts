@@ -3,6 +3,7 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { OpenAPIHono } from '@hono/zod-openapi';
+import { cors } from 'hono/cors';
 import { HelioError } from '../../util/errors.ts';
 import type { Api, ApiEnvironment, ApiOptions } from '../api/context.ts';
 import { problem, problemOf } from '../api/problem.ts';
@@ -18,15 +19,21 @@ export interface LocalModel {
   readonly folder: string;
 }
 
+/** Requests that run or wait. A script may send its whole batch at once. */
+const MAX_REQUESTS = 512;
+
 const digestOf = (text: string): Buffer => createHash('sha256').update(text).digest();
 
-/** Every request needs `apiKey`. No web page knows it, so the origin of a request is not checked. */
+/**
+ * Every request needs `apiKey`, except a CORS preflight, which carries none and reaches no route. A web page knows the key
+ * only if its user has entered it, so all origins are allowed.
+ */
 export function localOpenAiApi(
   { id, folder }: LocalModel,
   apiKey: string,
   onFault: ApiOptions['onFault'],
 ): { readonly app: Api; close(): void } {
-  const runner = new ModelRunner();
+  const runner = new ModelRunner({ maxTasks: MAX_REQUESTS });
   const entry: ModelEntry = { id, name: id, createdS: statSync(folder).mtimeMs / 1000 };
   const find: ModelCatalog['find'] = async (_, model) => {
     if (model !== id) throw noSuchModel(model, `This server has only the model ${id}.`);
@@ -45,7 +52,7 @@ export function localOpenAiApi(
     onFault(error, `${c.req.method} ${c.req.path}`);
     return problem(c, 500, "Internal error. The server's terminal has the details.");
   });
-  app.use(openAiErrors, async (c, next) => {
+  app.use(cors({ allowMethods: ['GET', 'POST'] }), openAiErrors, async (c, next) => {
     const given = /^Bearer (.+)$/i.exec(c.req.header('authorization') ?? '')?.[1] ?? '';
     if (timingSafeEqual(digestOf(given), digestOf(apiKey))) return next();
     return problem(c, 401, 'The API key is missing or wrong.', {

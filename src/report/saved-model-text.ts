@@ -6,11 +6,14 @@ export const BASE_NAMES = { none: 'unquantized', int8: 'int8', 'rotated-int8': '
 
 const lossText = (loss: number | null): string => (loss === null ? 'not measured' : `loss ${loss.toFixed(4)}`);
 
+/** The setting with which a run trains on the published base, and so saves that one. */
+export const UNROUNDED_BASE = 'model.quantization=none';
+
 export function mergeText({ quantization, into, originalLoss, dequantizedLoss }: AdapterMerge): string {
   const training = `To save memory and time, training used a copy of the base model that is rounded to ${BASE_NAMES[quantization]}.`;
   return into === 'original'
     ? `${training} The saved model is the original base with the adapter (${lossText(originalLoss)}; on the rounded copy: ${lossText(dequantizedLoss)}).`
-    : `${training} The saved model is that copy with the adapter (${lossText(dequantizedLoss)}; on the original base: ${lossText(originalLoss)}).`;
+    : `${training} The saved model is that copy with the adapter (${lossText(dequantizedLoss)}; on the original base: ${lossText(originalLoss)}). To save the original base, train with --set ${UNROUNDED_BASE}.`;
 }
 
 /** How to load the PEFT adapter, so that it gives the saved model. */

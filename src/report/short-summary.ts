@@ -26,7 +26,7 @@ import {
 } from './model-quality.ts';
 import { accuracyNote, answerTable } from './question-text.ts';
 import { rlResultOf } from './rl-text.ts';
-import { BASE_NAMES, ENDLESS_WARNING } from './saved-model-text.ts';
+import { BASE_NAMES, ENDLESS_WARNING, UNROUNDED_BASE } from './saved-model-text.ts';
 import type { Summary } from './summary.ts';
 import { energyLine, nextSteps, reportIn, type SampleSettings, trainingBytesOf } from './summary-parts.ts';
 import { scoreText } from './task-text.ts';
@@ -61,6 +61,8 @@ interface Fact {
   readonly text: string;
   /** A path or a command is shown `whole`, so that it can be copied. Default: `cut` to one row. */
   readonly fit?: 'cut' | 'wrap' | 'whole' | 'quote';
+  /** A shorter form of this fact, of a higher priority, which gives way if this one fits. */
+  readonly replaces?: Fact;
 }
 
 export function shortSummary(s: Summary, folder: string, options: ShortSummaryOptions): ShortSummary {
@@ -86,9 +88,11 @@ export function shortSummary(s: Summary, folder: string, options: ShortSummaryOp
   const shown = new Map<Fact, readonly string[]>();
   for (const fact of facts.toSorted((a, b) => PRIORITIES.indexOf(a.priority) - PRIORITIES.indexOf(b.priority))) {
     const lines = linesOf(fact);
-    if (fact.priority !== 'essential' && rowsIn(lines) > freeRows) continue;
-    shown.set(fact, lines);
-    freeRows -= rowsIn(lines);
+    const place = fact.replaces ?? fact;
+    const addedRows = rowsIn(lines) - rowsIn(shown.get(place) ?? []);
+    if (fact.priority !== 'essential' && addedRows > freeRows) continue;
+    shown.set(place, lines);
+    freeRows -= addedRows;
   }
   return {
     lines: [...head, ...facts.flatMap((fact) => shown.get(fact) ?? [])],
@@ -159,7 +163,7 @@ function resultFacts(s: Summary): readonly Fact[] {
   const { name, before, after } = headlineOf(s);
   const { second } = qualityOf(s);
   const loss = (value: number | null): string => value?.toFixed(4) ?? '–';
-  const note = lossNoteOf(s);
+  const note = s.isLossUnconfirmed ? undefined : s.lossNotice;
   const savedStep = s.best?.step ?? s.diverged?.keptStep ?? s.steps;
   const isLast = savedStep === (s.checkpointStep ?? s.steps);
   const by = measurerOf(s) === undefined ? '' : `, measured by ${measurerOf(s)}`;
@@ -168,12 +172,13 @@ function resultFacts(s: Summary): readonly Fact[] {
       ? `${loss(after)} (the run had no validation)`
       : (before ?? after) === null && !s.isLossUnconfirmed
         ? `unknown${s.privateData === true ? ', because no site sent a score' : ''}`
-        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)})`}`;
+        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${measuredBaseOf(s)}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)})`}`;
   return [
     { priority: 'essential', label: name, text, fit: 'wrap' },
     ...(second === null || s.accuracy === null
       ? []
       : [{ priority: 'essential', label: second.name, text: `${second.before} → ${second.after}` } as const]),
+    ...roundedBaseFacts(s),
     ...(s.metrics === undefined ? [] : [metricsFact(s.metrics)]),
     ...(s.tasks ?? []).map(
       (score, i): Fact => ({
@@ -185,12 +190,19 @@ function resultFacts(s: Summary): readonly Fact[] {
   ];
 }
 
-/** How the losses differ from those of the published base and the saved files. */
-function lossNoteOf({ adapterMerge, validationLoss, lossNotice, isLossUnconfirmed }: Summary): string | undefined {
-  if (isLossUnconfirmed) return undefined;
-  return adapterMerge?.into === 'dequantized' && adapterMerge.dequantizedLoss === validationLoss.after
-    ? `The base model is rounded to ${BASE_NAMES[adapterMerge.quantization]}, to save memory and time.`
-    : lossNotice;
+/** Qualifies a final loss that was measured on a rounded base, while the saved model has the published one. */
+const measuredBaseOf = ({ adapterMerge: merge, validationLoss }: Summary): string =>
+  merge?.into === 'original' &&
+  merge.originalLoss === null &&
+  merge.dequantizedLoss !== null &&
+  validationLoss.after !== null
+    ? ` on the ${BASE_NAMES[merge.quantization]} base; the saved model has the published one`
+    : '';
+
+function roundedBaseFacts({ adapterMerge: merge }: Summary): readonly Fact[] {
+  if (merge?.into !== 'dequantized') return [];
+  const text = `rounded to ${BASE_NAMES[merge.quantization]}; to avoid it: --set ${UNROUNDED_BASE}`;
+  return [{ priority: 'essential', label: 'saved base', text, fit: 'wrap' }];
 }
 
 function metricsFact(metrics: ModelMetrics): Fact {
@@ -209,10 +221,21 @@ function metricsFact(metrics: ModelMetrics): Fact {
 function sampleFacts({ samples }: Summary, settings: SampleSettings | undefined): readonly Fact[] {
   if (samples === null) return [];
   const { prompt, before, after } = splitSample(samples, settings?.prompt);
+  const cut: Fact = { priority: 'essential', label: 'prompt', text: prompt, fit: 'quote' };
+  const whole: Fact = {
+    ...cut,
+    priority: 'useful',
+    text: `“${prompt.replace(/\s+/g, ' ')}”`,
+    fit: 'wrap',
+    replaces: cut,
+  };
   return [
-    ...when<Fact>(prompt !== '', { priority: 'essential', label: 'prompt', text: prompt, fit: 'quote' }),
+    ...(prompt === '' ? [] : [cut, whole]),
     { priority: 'useful', label: 'before', text: before, fit: 'quote' },
     { priority: 'essential', label: 'after', text: after, fit: 'quote' },
+    ...(samples.expected === undefined
+      ? []
+      : [{ priority: 'reference', label: 'expected', text: samples.expected, fit: 'quote' } as const]),
   ];
 }
 

@@ -155,6 +155,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
           ...when(samples.prompt !== '', fact('prompt', quote(samples.prompt))),
           fact('before', quote(samples.before)),
           fact('after', green(quote(samples.after))),
+          ...(s.samples?.expected === undefined ? [] : [fact('expected', quote(s.samples.expected))]),
         ]),
     ...when(s.samples?.ending === 'cut', fact('', dim('The sample is cut at sample.tokens.'))),
     ...when(s.samples?.ending === 'endless', fact('warning', yellow(ENDLESS_WARNING))),

@@ -155,7 +155,14 @@ export interface Summary {
   readonly coordinatorMemoryBytes?: number;
   /** For a run in simulated homes, each home's energy by source and its cost. */
   readonly homes?: readonly HomeTotals[];
-  readonly samples: { readonly before: string; readonly after: string; readonly ending?: SampleEnding } | null;
+  readonly samples: {
+    readonly before: string;
+    readonly after: string;
+    readonly ending?: SampleEnding;
+    /** If the prompt is that of a record: its answer, and its system prompt. */
+    readonly expected?: string;
+    readonly system?: string;
+  } | null;
   /** The answer of a federated query. */
   readonly answer?: Answer;
   readonly islandDetails: readonly IslandDetail[];

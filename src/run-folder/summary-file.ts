@@ -60,7 +60,15 @@ const summarySchema = z.object({
   bytesPerIslandInitial: amount.optional(),
   bytesPerIslandDataParallel: amount,
   energy: runEnergySchema.optional().catch(undefined),
-  samples: z.object({ before: z.string(), after: z.string(), ending: z.string().optional() }).nullish(),
+  samples: z
+    .object({
+      before: z.string(),
+      after: z.string(),
+      ending: z.string().optional(),
+      expected: z.string().optional(),
+      system: z.string().optional(),
+    })
+    .nullish(),
   islandDetails: z.array(
     z.object({
       island: z.string(),

@@ -37,15 +37,17 @@ it.each([
   ...(PYTHON === undefined ? [] : [['nf4', {}] as const]),
   ...(IS_SOAK ? [['int8', {}] as const] : []),
 ])(
-  'after %s training, the better merge is saved and reported (%j)',
+  'after %s training, the original or a clearly better merge is saved and reported (%j)',
   { timeout: 300_000 },
   async (quantization, more) => {
     const name = `${quantization}-${Object.keys(more).length}`;
     const { validationLoss, adapterMerge, lossNotice } = await train(name, quantization, 40, more);
     const { originalLoss, dequantizedLoss, into } = adapterMerge!;
     expect(lossNotice).toBeUndefined();
-    expect(validationLoss.after).toBe(Math.min(originalLoss!, dequantizedLoss!));
-    expect(into).toBe(originalLoss! <= dequantizedLoss! ? 'original' : 'dequantized');
+    expect(validationLoss.after).toBe(into === 'original' ? originalLoss : dequantizedLoss);
+    expect(into).toBe(
+      originalLoss! - dequantizedLoss! > 0.01 * Math.max(1, originalLoss!) ? 'dequantized' : 'original',
+    );
     expect(dequantizedLoss).toBeCloseTo(validationLoss.onIslands!.after!, 3);
     const { loss } = JSON.parse((await runWarm(['eval', name, '--json'], folder)).stdout) as { loss: number };
     expect(loss).toBeCloseTo(validationLoss.after!, 3);

@@ -35,6 +35,17 @@ it('says the result of a fine-tune on one machine, and what to do next', () => {
   ]);
 });
 
+it('shows the whole prompt if the rows allow it', () => {
+  const shown = (words: number): string => {
+    const prompt = `${'word '.repeat(words)}end`;
+    const samples = { before: `${prompt}a`, after: `${prompt}b` };
+    const options = { columns: 80, colorful: false, sample: { prompt } };
+    return shortSummary({ ...FINE_TUNE, samples }, 'runs/chats', options).lines.join('\n');
+  };
+  expect(shown(30).match(/word|end”/g)).toHaveLength(31);
+  expect(shown(300)).toMatch(/prompt +“word.*…”\n +before/);
+});
+
 it('does not suggest using the model of a run that diverged', () => {
   const diverged = { what: 'training diverged at step 9', remedy: 'Lower inner.learningRate', keptStep: 4 };
   const text = summaryOf({ status: 'failed', perplexity: null, diverged }).lines.join('\n');
@@ -52,6 +63,18 @@ const column = (name: string) => ({
 /** The fields of each kind of run, and what its user must be told. */
 const KINDS: Readonly<Record<string, readonly [fields: object, told: RegExp]>> = {
   'a long sample': [{ samples: { before: 'line\n'.repeat(500), after: '自転車🚲'.repeat(500) } }, /after +“自転車.*…”/],
+  'an expected answer': [
+    { samples: { ...FINE_TUNE.samples, expected: 'Category: bird' } },
+    /after +“Category: animal” +expected +“Category: bird”/,
+  ],
+  'a rounded base': [
+    { adapterMerge: { ...FINE_TUNE.adapterMerge, into: 'dequantized' }, skippedSteps: 3 },
+    /saved base +rounded to int8; to avoid it: --set model.quantization=none/,
+  ],
+  'a saved model that was not measured': [
+    { adapterMerge: { ...FINE_TUNE.adapterMerge, originalLoss: null } },
+    /0\.5752 on the int8 base/,
+  ],
   'an endless answer': [{ samples: { ...FINE_TUNE.samples, ending: 'endless' } }, /does not end its answers/],
   'an earlier best step': [{ best: { step: 8, lastLoss: 0.9 } }, /from step 8/],
   'a worse model': [{ validationLoss: { before: 1, after: 2 } }, /worse than the initial one/],

@@ -44,7 +44,9 @@ it('measures nothing if the base was not quantized, unless the merge is rounded'
 
 it.each([
   [1.995, 'none'],
-  [2.005, 'rotated-int8'],
+  [2.00001, 'none'],
+  [2.015, 'none'],
+  [2.03, 'rotated-int8'],
   [2.2, 'rotated-int8'],
 ])('a default int8 run costs one pass, and labels its initial loss (original merge: %d)', async (none, format) => {
   expect(await choose(on('rotated-int8'), { none, 'rotated-int8': 2, base: 2.99 })).toMatchObject({
@@ -66,7 +68,16 @@ it('after NF4 training, measures the better merge and the unquantized base', asy
   });
 });
 
-it('a host that cannot measure saves the model that the islands validated', async () => {
+it('a gain that is a large share of a tiny loss does not replace the original base', async () => {
+  const validations = [validation(0, 3, 'rotated-int8'), validation(10, 0.0001, 'rotated-int8')];
+  expect(await choose(validations, { none: 0.0003 })).toMatchObject({ format: 'none', after: { loss: 0.0003 } });
+});
+
+it('a host that cannot measure keeps an NF4 base, and says that the loss of an int8 base is not the saved one', async () => {
+  expect(await choose(on('rotated-int8'), {})).toMatchObject({
+    format: 'none',
+    differences: { after: 'on the int8 base' },
+  });
   expect(await choose(on('nf4'), {})).toMatchObject({
     format: 'nf4',
     merge: { originalLoss: null, dequantizedLoss: 2 },
@@ -81,7 +92,7 @@ it('keeps the original base, and says so, if only the last island was quantized'
 
 it('measures each format of a mixed fleet, or labels the mean', async () => {
   const mixed = on('none', 'int8', 'nf4');
-  expect(await choose(mixed, { none: 2.02, int8: 2.01, nf4: 2.1, base: 2.9 })).toMatchObject({
+  expect(await choose(mixed, { none: 2.05, int8: 2.01, nf4: 2.1, base: 2.9 })).toMatchObject({
     format: 'int8',
     after: { loss: 2.01 },
   });

@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { resolveRunFile } from '../../src/config/run-file.ts';
@@ -33,7 +34,8 @@ it.each([
       changes(name) ? values.map((value, i) => value + 30 * Math.sin(i)) : values,
     ]),
   );
-  const expected = (await sampleBoth(prepared, after))!;
+  const { expected: answer, ...expected } = (await sampleBoth(prepared, after))!;
+  expect(answer).toBe(`The sun rose at ${Number(/\d+/.exec(job.sample.prompt!)) % 12}.`);
   expect(expected.after).not.toBe(expected.before);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
   const settings = {
@@ -51,4 +53,37 @@ it.each([
 
   const failed = Promise.reject(new Error('the disk is full'));
   await expect(sampleInThread(prepared, after, failed, failed, settings)).rejects.toThrow('the disk is full');
+});
+
+it('samples answer a whole prompt, with the system prompt and the answer of its record', async () => {
+  const runs = newRuns();
+  const { dataFolder } = await writeLanguageRuns(runs);
+  const samplesOf = async (name: string, record: (i: number) => object, sample = {}) => {
+    const lines = Array.from({ length: 100 }, (_, i) => `${JSON.stringify(record(i))}\n`);
+    writeFileSync(path.join(dataFolder, name), lines.join(''));
+    const file = {
+      model: path.join(runs, 'text'),
+      data: name,
+      islands: 1,
+      sample: { tokens: 8, temperature: 0, ...sample },
+    };
+    const prepared = await prepareRun(resolveRunFile(JSON.stringify(file), 'run.yaml', dataFolder), dataFolder);
+    return { ...(await sampleBoth(prepared, initialParameters(prepared)))!, prompt: prepared.job.sample.prompt! };
+  };
+  const pair = (i: number) => ({
+    prompt: `The sun rose and the island number ${i} trained\n`,
+    completion: `until ${i}`,
+  });
+  const plain = await samplesOf('pairs.jsonl', pair);
+  const { prompt, completion } = pair(Number(/\d+/.exec(plain.prompt)));
+  expect(plain).toMatchObject({ prompt, expected: completion });
+  expect((await samplesOf('pairs.jsonl', pair, { prompt: 'The' })).expected).toBeUndefined();
+
+  const chat = (i: number) => ({
+    messages: ['system', 'user', 'assistant'].map((role) => ({ role, content: `${role} ${i}` })),
+  });
+  const chats = await samplesOf('chats.jsonl', chat);
+  expect([chats.system, chats.expected]).toEqual(
+    ['system', 'assistant'].map((role) => chats.prompt.replace('user', role)),
+  );
 });

@@ -14,7 +14,8 @@ import { generateText, promptIds } from '../../ml/inference/generate.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
 import { modelWarnings } from '../../run-folder/model-checks.ts';
-import { modelText, sanitized } from '../../util/terminal-text.ts';
+import { readSummary } from '../../run-folder/summary-file.ts';
+import { modelText, plain, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 
@@ -88,7 +89,9 @@ export async function sample(
   for (const warning of await modelWarnings(folder)) tell(warning);
   const threads = availableParallelism();
   const prompt = options.prompt ?? promptOf(folder);
-  const { length } = promptIds(tokenizer, { ...options, prompt });
+  const { expected, system } = options.prompt === undefined ? recordOf(folder, prompt) : {};
+  const history = system === undefined ? [] : [{ role: 'system', content: system }];
+  const { length } = promptIds(tokenizer, { ...options, prompt, history });
   const model = withFullContext(trained, length + options.tokens);
   if (length > model.contextLength)
     tell(
@@ -110,9 +113,10 @@ export async function sample(
   const write = (piece: string): void => {
     if (!context.json) process.stdout.write(modelText(piece, process.stdout));
   };
+  if (options.chat === true && options.prompt === undefined && !context.json) tell(`Prompt: ${plain(prompt)}`);
   write(text);
   try {
-    for await (const piece of generateText(engine, tokenizer, { ...options, prompt, threads })) {
+    for await (const piece of generateText(engine, tokenizer, { ...options, prompt, history, threads })) {
       text += piece;
       write(piece);
     }
@@ -120,11 +124,18 @@ export async function sample(
     await engine.release();
   }
   write('\n');
-  if (context.json) printJson({ run: folder, ...options, prompt, text });
+  if (context.json) printJson({ run: folder, ...options, prompt, text, expected });
+  else if (expected !== undefined) tell(`Expected: ${plain(expected.trim())}`);
   return 0;
 }
 
 const jobOf = (folder: string) => (existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined);
+
+/** What the summary knows of the record with this prompt. The run file may have been edited since. */
+function recordOf(folder: string, prompt: string): { expected?: string | undefined; system?: string | undefined } {
+  const samples = readSummary(folder)?.samples;
+  return samples?.after.startsWith(prompt) ? samples : {};
+}
 
 /** The run's sample prompt, or a generic one for a model folder without a run file. */
 const promptOf = (folder: string): string => jobOf(folder)?.sample.prompt ?? 'The';

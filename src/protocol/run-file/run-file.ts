@@ -190,7 +190,7 @@ const common = {
         .min(1)
         .max(10_000)
         .optional()
-        .describe('Prompt for the sample in the report. Default: the first words of the held-out text.'),
+        .describe('Prompt for the sample in the report. Default: a held-out prompt, or the first words of a text.'),
       chat: z
         .boolean()
         .optional()

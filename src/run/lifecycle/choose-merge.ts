@@ -2,8 +2,8 @@
  * Chooses the base into which a LoRA run's adapter is merged, and finds the loss of the model that is saved.
  *
  * Islands validate the adapter on the base as they hold it, so their loss is that of the merge into the dequantized
- * base. The host measures the other candidates if it can. Otherwise it saves the model that the islands measured, or
- * says how the saved one differs.
+ * base. The host measures the other candidates if it can, and otherwise says how the saved model differs. The original
+ * base is kept unless another is clearly better, because only then does the adapter alone give the saved model.
  */
 
 import type { BaseStorage } from '../../ml/models/quantization.ts';
@@ -48,6 +48,11 @@ export interface MergeChoice {
   readonly differences: { readonly before: string | undefined; readonly after: string | undefined };
 }
 
+/** A dequantized base must lower the perplexity by 1 %, and the loss by 1 % if that is more. */
+const MIN_GAIN = 0.01;
+const isClearlyBetter = (loss: number, originalLoss: number): boolean =>
+  originalLoss - loss > MIN_GAIN * Math.max(1, originalLoss);
+
 const isQuantized = ({ format }: BaseStorage): boolean => format !== 'none';
 const onlyBaseOf = (validation: Validation | undefined): BaseStorage | undefined =>
   validation?.bases.length === 1 ? validation.bases[0] : undefined;
@@ -69,13 +74,17 @@ export async function chooseMerge(facts: MergeFacts, measurer: Measurer): Promis
     const known = isSameData ? islandLoss(base) : undefined;
     // PyTorch's quantization is repeated by other code here, so a merge that is about to be saved is measured again.
     const isSettled =
-      known !== undefined && (known >= (originalLoss ?? 0) || (base.format === 'rotated-int8' && !isRounded));
+      known !== undefined &&
+      (!isClearlyBetter(known, originalLoss ?? 0) || (base.format === 'rotated-int8' && !isRounded));
     const measured = isSettled ? undefined : await measurer.merge(base);
     candidates.push({ base, measured, loss: measured?.loss ?? known });
   }
   const byLoss = candidates.filter(({ loss }) => loss !== undefined).toSorted((a, b) => a.loss! - b.loss!);
+  const lossToBeat = candidates[0]!.loss;
   const { base, measured } =
-    candidates[0]!.loss === undefined ? { base: unmeasuredChoice(facts), measured: undefined } : byLoss[0]!;
+    lossToBeat === undefined
+      ? { base: unmeasuredChoice(facts), measured: undefined }
+      : (byLoss.find(({ loss }) => isClearlyBetter(loss!, lossToBeat)) ?? candidates[0]!);
 
   const before = needsBaseLoss(facts) || !isSameData ? await measurer.base() : undefined;
   const other = byLoss.find((each) => isQuantized(each.base));
@@ -100,11 +109,12 @@ export async function chooseMerge(facts: MergeFacts, measurer: Measurer): Promis
   };
 }
 
-/** The model that was validated, unless most of the training ran on another base: quantizing would then only harm. */
+/** Without a comparison, only NF4 counts as clearly better, and only if most of the training ran on it. */
 function unmeasuredChoice({ after, validations, mayDequantize, unvalidatedBase }: MergeFacts): BaseStorage {
   if (!mayDequantize) return ORIGINAL_BASE;
   const validated = onlyBaseOf(after);
   if (validated === undefined) return unvalidatedBase;
+  if (validated.format !== 'nf4') return ORIGINAL_BASE;
   const trained = validations.filter(({ runStep }) => runStep > 0);
   const alike = trained.filter((each) => onlyBaseOf(each)?.format === validated.format);
   return 2 * alike.length >= trained.length ? validated : ORIGINAL_BASE;

@@ -12,6 +12,7 @@ import { bytes } from '../../util/format.ts';
 import type { Say } from '../../util/notices.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { ORIGINAL_BASE } from '../checkpoints/save-model.ts';
+import { recordWithPrompt } from '../data/sample-record.ts';
 import { hasForeignTokenizer } from '../prepare/foreign-tokenizer.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -56,7 +57,9 @@ export async function sampleBoth(
   // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.
   if (onnxRuntimeError() !== undefined) return null;
   const model = withFullContext(prepared.model, job.context);
-  const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
+  const { expected, system } = recordWithPrompt(records, job.sample) ?? {};
+  const history = system === undefined ? [] : [{ role: 'system', content: system }];
+  const options = { ...job.sample, prompt: job.sample.prompt ?? '', history, seed: job.seed, threads: 1 };
   const pyTorch = await pyTorchFor(model, {});
   // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
   const quantization = quantizationOf(job, prepared.parameterCount);
@@ -64,10 +67,11 @@ export async function sampleBoth(
   const settings = { model, options, quantization, records, pyTorch };
   // PyTorch has a process of its own.
   const isLarge = pyTorch === undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS;
-  if (saved !== undefined && (isLarge || hasForeignTokenizer(prepared)))
-    return sampleInThread(prepared, after, saved, mergedInto, settings);
   const trained = async () => ({ parameters: after, mergedInto: await mergedInto });
-  return engineSamples(tokenizer, initialParameters(prepared), trained, settings);
+  const samples = await (saved !== undefined && (isLarge || hasForeignTokenizer(prepared))
+    ? sampleInThread(prepared, after, saved, mergedInto, settings)
+    : engineSamples(tokenizer, initialParameters(prepared), trained, settings));
+  return { ...samples, ...(expected !== undefined && { expected }), ...(system !== undefined && { system }) };
 }
 
 /** Linux kills a process that takes too much memory, and the run would end without its summary. */

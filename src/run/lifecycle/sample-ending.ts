@@ -49,7 +49,7 @@ export async function sampleWithEnding(
   const references = records.flatMap((record) => referenceOf(tokenizer, record) ?? []);
   if (references.length === 0) return { text };
   if (ids.length < options.tokens) return { text, ending: 'ended' };
-  // The default prompt for other records is only the first words of one, so its sample has no expected length.
+  // Outside a chat, a prompt may be any text to continue, so its sample has no expected length.
   const maxAnswerTokens = Math.max(...references.map(({ answerTokens }) => answerTokens));
   const isOverlong = options.chat === true && ids.length >= 2 * maxAnswerTokens + SPARE_TOKENS;
   const isEndless = isOverlong || !(await endsSomeAnswer(generator, tokenizer, options, references));

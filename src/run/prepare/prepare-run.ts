@@ -22,6 +22,7 @@ import { withFolderSplits } from '../data/folder-data.ts';
 import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
+import { defaultPromptOf } from '../data/sample-record.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
 import { dataFactsOf, describeSettings, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
@@ -79,7 +80,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     const perStep = mixture?.tokensPerStep ?? ('table' in settled.data ? settled.batch : summary.targets.perStep);
     const targets = { ...summary.targets, perStep };
     const data = { ...summary, preparation: mixture?.preparation ?? summary.preparation, targets };
-    const { prompt = data.opening, chat = data.isChat } = asked.sample;
+    const { prompt = defaultPromptOf(data.answeredRecords ?? [], data.isChat) ?? data.opening, chat = data.isChat } =
+      asked.sample;
     const sampled = {
       ...withTask(mixture?.job ?? settled, facts.data.task),
       sample: { ...asked.sample, prompt, chat },

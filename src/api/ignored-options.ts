@@ -46,7 +46,8 @@ const GREEDY_DECODING: readonly Rule[] = [
   },
 ];
 
-const hostsOneRun = ({ argument, resume, settings }: Call): boolean => isSet(argument ?? resume ?? settings);
+const hostsOneRun = ({ argument, resume, settings, data, set }: Call): boolean =>
+  isSet(argument ?? resume ?? settings ?? data ?? set);
 const isForRent = ({ market, price, prices, notice }: Call): boolean => [market, price, prices, notice].some(isSet);
 const isLink = ({ argument }: Call): boolean => String(argument).includes('://');
 

@@ -1,4 +1,4 @@
-import { type Command, Help, type Option } from 'commander';
+import { type Command, CommanderError, Help, type Option } from 'commander';
 
 /** Flags without their dashes, separated by spaces, by heading. */
 type Sections = Readonly<Record<string, string>>;
@@ -7,9 +7,10 @@ const EVERYDAY = 'Options:';
 const ADDRESS = 'announce trust-proxy allow-origin tls tls-cert tls-key';
 const REQUIREMENTS =
   'prefer min-speed min-uplink min-reliability gpu min-gpu-memory region attribute signed-by hours sdl';
+const RUN_FLAGS = 'model data lr epochs steps batch-size set name';
 const MARKET_QUERY: Sections = { [EVERYDAY]: 'islands max-price max-carbon market', 'Island selection:': REQUIREMENTS };
 const SUBMISSION: Sections = {
-  [EVERYDAY]: 'model data lr epochs set name budget deadline follow yes',
+  [EVERYDAY]: `${RUN_FLAGS} budget deadline follow yes`,
   'Host:': 'host local upload share-name',
 };
 const ACCOUNT_CHANGES = 'add-credits remove-credits note group suspend no-suspend';
@@ -21,7 +22,7 @@ const QUOTAS: Sections = { 'Quotas:': 'storage-gb results-gb memory-gb max-chats
  */
 export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   train: {
-    [EVERYDAY]: 'model data lr epochs set name resume dry-run verbose',
+    [EVERYDAY]: `${RUN_FLAGS} resume dry-run verbose help-all`,
     'This machine:': 'islands device engine yes torch',
     'Simulated homes:': 'homes speed',
     'Renting islands:': `on budget max-price max-carbon keep-open market ${REQUIREMENTS}`,
@@ -33,6 +34,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   },
   serve: {
     [EVERYDAY]: 'host port islands resume continue verbose',
+    'The run, as for `train`:': RUN_FLAGS,
     'Network and TLS:': `${ADDRESS} no-lan max-up`,
     'Timeouts:': 'idle-timeout heartbeat-timeout linger',
     'Multi-run host:': 'data-root with-market market',
@@ -94,14 +96,42 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   },
 };
 
+/** The commands whose `--help` fits one screen of 80 × 24, with what it shows. `--help-all` shows the rest. */
+const SHORT_HELP: Readonly<Record<string, { readonly flags: string; readonly examples: readonly string[] }>> = {
+  train: {
+    flags: `${RUN_FLAGS} resume dry-run help-all`,
+    examples: ['train --model Qwen/Qwen3-0.6B --data chats.jsonl', 'train run.yaml --lr 2e-4 --epochs 1'],
+  },
+};
+
 /** Applies `OPTION_SECTIONS` to the commands below `parent`. Call it after all commands were added. */
 export function groupOptions(parent: Command, path: readonly string[] = []): void {
   for (const command of parent.commands) {
     const names = [...path, command.name()];
     const sections = OPTION_SECTIONS[names.join(' ')];
+    const short = SHORT_HELP[names.join(' ')];
+    if (short !== undefined) shortenHelp(command, short);
     if (sections !== undefined) showInSections(command, sections);
     groupOptions(command, names);
   }
+}
+
+function shortenHelp(command: Command, { flags, examples }: (typeof SHORT_HELP)[string]): void {
+  const outputAll = command.outputHelp.bind(command);
+  command.option('--help-all', 'show all options and more examples').on('option:help-all', () => {
+    outputAll();
+    throw new CommanderError(0, 'commander.helpDisplayed', '(outputHelp)');
+  });
+  command.outputHelp = (): void => {
+    const { writeOut, getOutHelpWidth } = command.configureOutput();
+    const help = Object.assign(new Help(), {
+      visibleOptions: () => flags.split(' ').map((name) => command.options.find((option) => option.name() === name)!),
+    });
+    help.prepareContext({ helpWidth: getOutHelpWidth!() });
+    writeOut!(
+      `${help.formatHelp(command, help)}\nExamples:\n${examples.map((line) => `  heliotrope ${line}\n`).join('')}`,
+    );
+  };
 }
 
 function showInSections(command: Command, sections: Sections): void {

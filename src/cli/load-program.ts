@@ -16,7 +16,7 @@ import { type Registrar, tell } from './common/context.ts';
 import { warnOfIgnoredOptions } from './common/option-warnings.ts';
 import { isOldCommand, refuseBothNames } from './common/renamed.ts';
 import { explainRunLookup } from './common/run-lookup.ts';
-import { refuseHelpOfUnknownCommands } from './common/unknown-command.ts';
+import { hintAtGuessedCommands, refuseHelpOfUnknownCommands } from './common/unknown-command.ts';
 import { groupCommands } from './help-groups.ts';
 import { groupOptions } from './help-options.ts';
 
@@ -158,6 +158,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
   for (const register of commands) register(registrar);
   warnOfIgnoredOptions(program);
   refuseHelpOfUnknownCommands(program);
+  hintAtGuessedCommands(program);
   groupOptions(program);
   groupCommands(program);
   return program;

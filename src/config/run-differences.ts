@@ -1,6 +1,10 @@
 /** Compares the stored run files of runs, for the dashboard and `heliotrope runs compare`. */
 import { keyLabel } from './key-names.ts';
 
+/** A computed default, such as 0.005920000000000001, may end in a floating-point error. */
+const withoutRoundingError = (value: string): string =>
+  /^-?\d+\.\d{12,}(e[-+]?\d+)?$/.test(value) ? String(Number(Number(value).toPrecision(12))) : value;
+
 /**
  * Flattens a run file into dotted keys such as `stop.steps` and `data.sources.0.weight`. Handles only the YAML that Heliotrope writes: one setting
  * per line, two-space indents.
@@ -27,7 +31,7 @@ export function settingsOf(yaml: string): ReadonlyMap<string, string> {
       path.push({ indent: space.length, name: String(index) });
     }
     path.push({ indent: space.length + dash.length, name });
-    if (value !== '') settings.set(dotted(), value);
+    if (value !== '') settings.set(dotted(), withoutRoundingError(value));
   }
   return settings;
 }

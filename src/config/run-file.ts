@@ -110,7 +110,7 @@ function readJob(file: string, overrides: Overrides) {
   const source = readSource(file, {
     code: 'HELIO-1001',
     what: 'run file',
-    where: 'Check the file name. `heliotrope train --help` shows an example file.',
+    where: 'Check the file name. `heliotrope train --help-all` shows an example file.',
   });
   refuseTruncated(source, file);
   const folder = path.dirname(path.resolve(file));

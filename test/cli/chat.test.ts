@@ -7,6 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { Conversation, type ConversationOptions } from '../../src/cli/chat/conversation.ts';
 import { listen } from '../../src/cli/common/listen.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
+import { settingsOf } from '../../src/config/run-differences.ts';
 import { hostApi } from '../../src/host/api/api.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { modelSampling } from '../../src/host/inference/model-sampling.ts';
@@ -204,6 +205,14 @@ it('`runs compare` shows only the settings that differ, and the results', async 
     [''],
   ]);
   expect((await command('runs', 'compare', 'chat', 'text')).stdout).toContain('The losses are not comparable');
+});
+
+it('`runs compare` shows a computed setting without its rounding error', () => {
+  expect([...settingsOf('a: 0.005920000000000001\nb: 2.9999999999999997e-7\nc: 1234567890123456\n').values()]).toEqual([
+    '0.00592',
+    '3e-7',
+    '1234567890123456',
+  ]);
 });
 
 it('`runs compare` notices data that were edited between two runs', async () => {

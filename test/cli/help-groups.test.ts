@@ -50,6 +50,22 @@ describe('heliotrope COMMAND --help', () => {
   const flagsOf = (command: Command): string[] =>
     command.options.filter(({ hidden, long }) => !hidden && long !== '--json').map((option) => option.name());
 
+  it('of train fits a screen of 80 × 24, and --help-all has the rest', () => {
+    const helpOf = (...words: string[]): string => {
+      const program = buildProgram(() => {});
+      const written: string[] = [];
+      const output = { writeOut: (text: string) => written.push(text), getOutHelpWidth: () => 80 };
+      program.commands.find((command) => command.name() === 'train')!.configureOutput(output);
+      expect(() => program.parse(words, { from: 'user' })).toThrow(expect.objectContaining({ exitCode: 0 }));
+      return written.join('');
+    };
+    const lines = helpOf('train', '--help').trimEnd().split('\n');
+    expect(lines.length).toBeLessThanOrEqual(24);
+    expect(lines.filter(({ length }) => length > 80)).toEqual([]);
+    expect(helpOf('help', 'train')).toContain('--help-all');
+    expect(helpOf('train', '--help-all')).toMatch(/--max-carbon.*A run file needs only/s);
+  });
+
   it('has sections for every command with many options', () => {
     const long = commands.filter(({ command }) => flagsOf(command).length > MAX_OPTIONS_IN_ONE_LIST);
     expect(Object.keys(OPTION_SECTIONS)).toEqual(expect.arrayContaining(long.map(({ name }) => name)));

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { parse } from 'yaml';
-import { applyRunFlags, type RunFlags, splitArguments } from '../../src/cli/common/run-flags.ts';
+import { applyRunFlags, type RunFlags, splitArguments, withRunAsModel } from '../../src/cli/common/run-flags.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
 import { commandHash, offerToResume, storeCommandHash } from '../../src/cli/train/resume-offer.ts';
 import { bundleRun } from '../../src/client/run-bundle.ts';
@@ -67,6 +67,8 @@ it.each<[string | undefined, RunFlags, string]>([
   ],
   ['sub/run.yaml', { lr: '0.5', epochs: '2' }, FILE.replace('0.01', '0.5').replace('steps: 5', 'epochs: 2')],
   ['no-base.yaml', { model: 'a/b', set: ['batchSise=null'] }, 'model: {base: a/b, lora: {}}, data: chats.jsonl'],
+  ['sub/run.yaml', { steps: '9', batchSize: '2' }, `${FILE.replace('steps: 5', 'steps: 9')}, batchSize: 2`],
+  ['sub/run.yaml', { steps: '9', epochs: '2' }, FILE.replace('steps: 5', 'steps: 9, epochs: 2')],
   ['sub/run.yaml', { model: 'c/d' }, FILE.replace('a/b', 'c/d')],
   [
     'sub/run.yaml',
@@ -89,6 +91,26 @@ it('takes all files of a pattern that the shell has expanded', () => {
     'run.json',
     { data: ['a.json', 'records.json'] },
   ]);
+});
+
+it('--model names a run, unless a path has that name', () => {
+  const modelOf = (model: string) => withRunAsModel({ model }, path.join(cwd, 'runs')).model;
+  expect(['chats', 'latest', 'base', 'a/b', 'none'].map(modelOf)).toEqual([
+    ...Array(2).fill(path.join(cwd, 'runs/chats')),
+    ...['base', 'a/b', 'none'],
+  ]);
+});
+
+it("serve does not take a run's settings from the variables of an island", async () => {
+  vi.stubEnv('HELIOTROPE_DATA', 'chats.jsonl').stubEnv('HELIOTROPE_NAME', 'attic');
+  const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  try {
+    await runCommand(['node', 'heliotrope', 'serve', '--standby']);
+    expect(write.mock.calls.join('')).toContain('--standby is given without a run');
+  } finally {
+    write.mockRestore();
+    vi.unstubAllEnvs();
+  }
 });
 
 it('uploads the files that the flags name', async () => {
@@ -117,7 +139,17 @@ it.each([
   ['train sub/run.yaml model.loar=null', '--set model.loar=null: unknown key model.loar'],
   ['train mixture.yaml --data chats.jsonl', '--set data.sources.0.paths=PATH'],
   ['train sub/wrong.yaml --lr 1', 'sub/wrong.yaml:3:1: batchSize is "many"'],
-  ['train chats.yaml --batch-size 4', 'For batch_size, use batchSize.'],
+  ['train chats.yaml --batch-size many', '--batch-size many: batchSize is "many"'],
+  ['train chats.yaml --learning-rate fast', '--lr fast: inner.learningRate is "fast"'],
+  ['train chats.yaml --max_steps=0', '--steps 0: stop.steps is 0'],
+  ['train chats.yaml --per_device_train_batch_size 0', '--batch-size 0: batchSize is 0'],
+  ['train chats.yaml --weight-decay 0.1', 'For --weight-decay, use --set inner.weightDecay=VALUE.'],
+  ['train chats.yaml --dataset_name a/b', 'For --dataset_name, use --data.'],
+  ['serve --data chats.jsonl --lr fast', '--lr fast: inner.learningRate is "fast"'],
+  ['serve chats.yaml seed=x', '--set seed=x: seed is "x"'],
+  ['serve --model a/b', 'heliotrope chat a/b --serve'],
+  ['serve --resume chats --epochs 2', 'heliotrope serve --resume chats` alone'],
+  ['compare a b', 'heliotrope runs compare RUN RUN'],
   ['train --resume chats --lr 1', 'a run that has begun keeps its own'],
   ['runs submit sweep.yaml --lr 1', '--lr 1: sweep.parameters also sets inner.learningRate'],
   ['train chats', 'heliotrope train --resume chats'],

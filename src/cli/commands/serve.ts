@@ -41,26 +41,36 @@ import {
   untilAborted,
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
-import { lazyModule } from '../common/lazy-module.ts';
 import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { RenamedOption } from '../common/renamed.ts';
+import {
+  flaggedRunFile,
+  hasRunFlags,
+  NAME_OPTION,
+  type RunFlags,
+  settingsOnResume,
+  splitArguments,
+  withRunAsModel,
+  withRunFlags,
+} from '../common/run-flags.ts';
 import { refuseRunAsFile } from '../common/run-lookup.ts';
-import { settingsOption } from '../common/settings-file.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { announceMarket } from '../market/serve.ts';
 import { joinCluster, standBy } from '../serve/standby.ts';
 
-const { flaggedRunFile } = lazyModule(() => import('../common/run-flags.ts'));
+/** These describe one run. HELIOTROPE_NAME and HELIOTROPE_DATA, for example, are meant for `join`. */
+const RUN_OPTIONS = ['model', 'data', 'lr', 'epochs', 'steps', 'batchSize', 'set', 'name'];
 
-type Options = ServeOptions & { readonly verbose?: boolean; readonly settings?: string };
+type Options = ServeOptions & RunFlags & { readonly verbose?: boolean; readonly name?: string };
 
 export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(
-    'serve [run.yaml]',
-    'host a run for islands to join; without a run file, start and host runs from a browser',
-    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8\n\nTo serve a trained model to OpenAI clients: heliotrope chat RUN --serve',
+    'serve',
+    'host a run for islands to join; without a run file or --data, start and host runs from a browser',
+    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8\n\nTo serve a trained model to OpenAI clients: heliotrope chat RUN --serve',
   );
-  withAddress(serving, 7_420)
+  withAddress(withRunFlags(serving), 7_420)
+    .option(...NAME_OPTION)
     .option(...ISLANDS_OPTION)
     .option(...VERBOSE_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
@@ -135,13 +145,24 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .option('--jsonl', 'print every event as a line of JSON on stdout')
     .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--local-islands').hideHelp())
-    .addOption(settingsOption())
-    .hook('preAction', (_, self) => configure(self, process.env))
-    .action(async (given: string | undefined, options: Options) => {
-      const { settings } = options;
-      const file = settings === undefined ? given : await flaggedRunFile(given, { settings }, 'serve');
+    .hook('preAction', (_, self) => configure(self, process.env, RUN_OPTIONS))
+    .action(async (first: string | undefined, others: readonly string[], options: Options) => {
+      const file = await runFileOf(...splitArguments(first, others, options), context());
       finish(await serve(file, options, context()));
     });
+}
+
+/** The run file with the flags applied. Undefined for a run to resume, and for a multi-run host. */
+async function runFileOf(
+  given: string | undefined,
+  options: Options,
+  { runs }: CommandContext,
+): Promise<string | undefined> {
+  const flags = { ...options, runName: options.name };
+  if (!hasRunFlags(flags)) return given;
+  if (options.resume !== undefined) throw settingsOnResume('serve', options.resume);
+  if (given !== undefined) refuseRunAsFile(given, runs, 'serve');
+  return flaggedRunFile(given, withRunAsModel(flags, runs), 'serve');
 }
 
 /** Hosts one run, printing its invitation and progress. Without a run, starts a multi-run host. */

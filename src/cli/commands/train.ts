@@ -48,7 +48,16 @@ import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { recordLines } from '../common/record-text.ts';
-import { flaggedRunFile, hasRunFlags, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
+import {
+  flaggedRunFile,
+  hasRunFlags,
+  NAME_OPTION,
+  type RunFlags,
+  settingsOnResume,
+  splitArguments,
+  withRunAsModel,
+  withRunFlags,
+} from '../common/run-flags.ts';
 import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { withStages } from '../live/stages.ts';
 import { TrainingDisplay } from '../live/training-display.ts';
@@ -82,7 +91,7 @@ Or, to fine-tune a model with LoRA:
 
 export function registerTrain({ command, finish, context }: Registrar): void {
   const training = withRunFlags(command('train', 'fine-tune a model on your data, or train from a run file', EXAMPLES))
-    .option('--name <name>', "name of the run and its folder; default: that of the run file, or else the data's")
+    .option(...NAME_OPTION)
     .option(...VERBOSE_OPTION)
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
@@ -96,7 +105,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
       'number of islands that train with PyTorch (to install it, see docs/start/install.md)',
       whole(1, 1_000),
     )
-    .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')
+    .option('--dry-run', 'only estimate memory, network traffic, time and energy')
     .addOption(exitOnStdinCloseOption().hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
     .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
@@ -121,7 +130,7 @@ export async function train(
       'Use `heliotrope train RUN.yaml --dry-run`, or `heliotrope market quote RUN.yaml` for the price of rented islands.',
     );
   if (given !== undefined) refuseRunAsFile(given, context.runs, 'train');
-  const file = await runFileOf(given, options);
+  const file = await runFileOf(given, withRunAsModel(options, context.runs));
   const runFile = requireTrainable(file, options, context.runs);
   checkHardwareOptions(options);
   if (options.on === 'market') return trainOnMarket(file, options, context);
@@ -140,12 +149,7 @@ export async function train(
 async function runFileOf(given: string | undefined, options: TrainOptions): Promise<string | undefined> {
   const { resume } = options;
   const flags = { ...options, runName: options.name };
-  if (resume !== undefined && hasRunFlags(flags))
-    throw new HelioError(
-      'HELIO-1006',
-      '--resume is given with settings, but a run that has begun keeps its own.',
-      `Use \`heliotrope train --resume ${resume}\` alone, or remove --resume to start a new run. To train longer, raise stop.steps in the run's run.yaml.`,
-    );
+  if (resume !== undefined && hasRunFlags(flags)) throw settingsOnResume('train', resume);
   return resume === undefined ? flaggedRunFile(given, flags, 'train') : given;
 }
 

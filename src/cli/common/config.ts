@@ -10,14 +10,20 @@ import { givenTwice, RenamedOption } from './renamed.ts';
  * Fills in the options that the command line omits: first from the environment (`HELIOTROPE_PORT` for `--port`), then
  * from the YAML file in `--config`, whose keys are option names.
  *
+ * @param commandLineOnly the keys of the options that neither may set
  * @throws HelioError HELIO-1006 with the source, the value and the allowed values
  */
-export function configure(command: Command, environment: NodeJS.ProcessEnv): void {
-  const unset = command.options.filter((option) =>
+export function configure(
+  command: Command,
+  environment: NodeJS.ProcessEnv,
+  commandLineOnly: readonly string[] = [],
+): void {
+  const options = command.options.filter((option) => !commandLineOnly.includes(option.attributeName()));
+  const unset = options.filter((option) =>
     ['default', undefined].includes(command.getOptionValueSource(option.attributeName())),
   );
   const file = command.opts<{ config?: string }>().config ?? environment.HELIOTROPE_CONFIG;
-  const settings = file === undefined ? {} : readSettings(file, command);
+  const settings = file === undefined ? {} : readSettings(file, command.name(), options);
   for (const option of unset) {
     const variables = namesOf(option).map((name) => `HELIOTROPE_${name.replaceAll('-', '_').toUpperCase()}`);
     const variable = onlyOne(variables.filter((name) => Boolean(environment[name])));
@@ -39,7 +45,7 @@ function onlyOne([name, old]: readonly string[], place?: string): string | undef
   return name;
 }
 
-function readSettings(file: string, command: Command): Readonly<Record<string, unknown>> {
+function readSettings(file: string, command: string, options: readonly Option[]): Readonly<Record<string, unknown>> {
   let settings: unknown;
   try {
     settings = parse(decodeYaml(readFileSync(file), { name: file, code: 'HELIO-1006' }));
@@ -52,17 +58,17 @@ function readSettings(file: string, command: Command): Readonly<Record<string, u
       'Fix the file and run the command again.',
     );
   }
-  const known = command.options.map((option) => option.name());
+  const known = options.map((option) => option.name());
   if (settings === null || typeof settings !== 'object' || Array.isArray(settings)) {
     const remedy = 'Write one option per line, for example `port: 7420`.';
     throw new HelioError('HELIO-1006', `${file} is not a mapping of options.`, remedy);
   }
-  const unknown = Object.keys(settings).find((key) => !command.options.flatMap(namesOf).includes(key));
+  const unknown = Object.keys(settings).find((key) => !options.flatMap(namesOf).includes(key));
   if (unknown === undefined) return settings as Readonly<Record<string, unknown>>;
   throw new HelioError(
     'HELIO-1006',
     `${file}: unknown option ${unknown}.`,
-    `Options of ${command.name()}: ${known.join(', ')}.`,
+    `Options of ${command}: ${known.join(', ')}.`,
   );
 }
 

@@ -1,4 +1,4 @@
-/** The options of `train`, `runs submit` and `runs quote` that set keys of a run file. */
+/** The options of `train`, `serve`, `runs submit` and `runs quote` that set keys of a run file. */
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
@@ -8,12 +8,14 @@ import { runNameOf } from '../../config/draft/run-name.ts';
 import { storedKeyPath } from '../../config/key-names.ts';
 import { type Override, parseValue, readDocument, withOverrides } from '../../config/overrides.ts';
 import { DATA_FILE, defaultNameOf } from '../../config/run-file.ts';
-import { foreignKeyAdvice } from '../../config/training-arguments.ts';
+import { hubModelOf } from '../../hub/names.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { withoutSecrets } from '../../util/secret-text.ts';
 import { collect } from './arguments.ts';
+import { guessedFlagAdvice, synonymOptions } from './guessed-flags.ts';
 import { LONG_FORMS, readSettings, settingsOption } from './settings-file.ts';
 import { hintAtUnknown } from './unknown-command.ts';
 
@@ -22,6 +24,8 @@ export interface RunFlags {
   readonly data?: readonly string[];
   readonly lr?: string;
   readonly epochs?: string;
+  readonly steps?: string;
+  readonly batchSize?: string;
   readonly set?: readonly string[];
   readonly settings?: string | undefined;
   /** Sets the key `name`. It is `train --name`; the `--name` of `runs submit` is not part of the run file. */
@@ -36,23 +40,32 @@ export interface FlaggedRun {
   readonly document?: object;
 }
 
-const SET_HINT = 'Set any key of a run file with --set KEY=VALUE, such as --set batchSize=16.';
+const SET_HINT = 'Set any key of a run file with --set KEY=VALUE, such as --set model.lora.rank=16.';
 
 /** Adds the arguments `[run.yaml] [key=value...]` and the options of {@link RunFlags}. */
-export const withRunFlags = (command: Command): Command =>
-  hintAtUnknown(command, 'unknownOption', (flag) =>
-    [foreignKeyAdvice([flag.replace(/^-+|=.*/g, '').replaceAll('-', '_')], undefined) ?? [], SET_HINT]
-      .flat()
-      .join('\n'),
-  )
+export function withRunFlags(command: Command): Command {
+  for (const option of synonymOptions()) command.addOption(option);
+  return hintAtUnknown(command, 'unknownOption', (flag) => guessedFlagAdvice(flag) ?? SET_HINT)
     .argument('[run.yaml]')
     .argument('[key=value...]')
-    .option('--model <name>', 'pretrained model to fine-tune: a name on the Hugging Face Hub, or a folder')
-    .option('--data <path>', 'training data: a file, folder, pattern or URL; may be repeated', collect)
+    .option('--model <name>', 'model to fine-tune: a Hugging Face Hub name, or a folder')
+    .option('--data <path>', 'data file, folder, pattern or URL; may be repeated', collect)
     .option('--lr <rate>', 'peak learning rate (inner.learningRate)')
-    .option('--epochs <n>', "passes over the data (stop.epochs); replaces the run file's number of steps")
+    .option('--epochs <n>', 'passes over the data (stop.epochs), in place of steps')
+    .option('--steps <n>', 'steps of each island (stop.steps), in place of epochs')
+    .option('--batch-size <n>', 'batch of one island in one step (batchSize)')
     .option('--set <key=value>', 'any key of a run file: model.lora.rank=16; null removes it; may be repeated', collect)
     .addOption(settingsOption());
+}
+
+export const NAME_OPTION = ['--name <name>', "name of the run; default: the run file's, or the data's"] as const;
+
+/** Lets `--model` name a run, as `chat` does. A path or a Hub model of that name comes first. */
+export function withRunAsModel<Flags extends RunFlags>(flags: Flags, runs: string): Flags {
+  const { model } = flags;
+  if (model === undefined || existsSync(model) || hubModelOf(model) !== undefined) return flags;
+  return { ...flags, model: orUndefined(() => findRun(runs, model)) ?? model };
+}
 
 const ASSIGNMENT = /^([\w-]+(?:\.[^.=]+)*)=(.*)$/s;
 
@@ -90,8 +103,8 @@ export function splitArguments<Flags extends RunFlags>(
   ];
 }
 
-export const hasRunFlags = ({ model, data, lr, epochs, set, settings, runName }: RunFlags): boolean =>
-  (model ?? data ?? lr ?? epochs ?? set ?? settings ?? runName) !== undefined;
+export const hasRunFlags = ({ model, data, lr, epochs, steps, batchSize, set, settings, runName }: RunFlags): boolean =>
+  (model ?? data ?? lr ?? epochs ?? steps ?? batchSize ?? set ?? settings ?? runName) !== undefined;
 
 /**
  * @param command the words after `heliotrope`, for suggestions
@@ -108,17 +121,28 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
   const model = flags.model ?? settings?.model;
   const data = settings?.data === undefined ? flags.data : [...(flags.data ?? []), ...settings.data];
   // The islands of a hosted run may bring all of its data.
-  if (command !== 'serve' && (file ?? data) === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
-    throw new HelioError(
-      'HELIO-1006',
-      `${command} needs a run file or --data.`,
-      `For example: \`heliotrope ${command} --model ${shellWord(model ?? CHAT_MODEL)} --data chats.jsonl\`.`,
-    );
+  const needsData = command !== 'serve' || (settings === undefined && assignments.length === 0);
+  if (needsData && (file ?? data) === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
+    throw missingData(command, shellWord(model ?? CHAT_MODEL));
   const all = { ...flags, ...(model !== undefined && { model }), ...(data !== undefined && { data }) };
   const named = overridesOf(all, file === undefined ? {} : readDocument(file), assignments);
   for (const override of named) refuseReplaced(override, assignments);
   const document = withOverrides(file, [...named, ...assignments]);
   return { file: file ?? `${runNameOf(data?.[0] ?? '')}.yaml`, document };
+}
+
+export const settingsOnResume = (command: string, run: string): HelioError =>
+  new HelioError(
+    'HELIO-1006',
+    '--resume is given with settings, but a run that has begun keeps its own.',
+    `Use \`heliotrope ${command} --resume ${run}\` alone, or remove --resume to start a new run. To train longer, raise stop.steps in the run's run.yaml.`,
+  );
+
+function missingData(command: string, model: string): HelioError {
+  const serving =
+    command === 'serve' ? ` To serve a model to OpenAI clients: \`heliotrope chat ${model} --serve\`.` : '';
+  const example = `For example: \`heliotrope ${command} --model ${model} --data chats.jsonl\`.`;
+  return new HelioError('HELIO-1006', `${command} needs a run file or --data.`, example + serving);
 }
 
 /** @throws HelioError HELIO-1006 if `--set` would replace the value of a named flag, or the section that holds it */
@@ -172,7 +196,7 @@ function assignmentOf(text: string): Override {
 
 /** The keys that the named flags set. They depend on how the run file writes `model` and `data`. */
 function overridesOf(
-  { model, data, lr, epochs, runName }: RunFlags,
+  { model, data, lr, epochs, steps, batchSize, runName }: RunFlags,
   written: Readonly<Record<string, unknown>>,
   assignments: readonly Override[],
 ): readonly Override[] {
@@ -209,6 +233,19 @@ function overridesOf(
     for (const key of ['stop.steps', 'stop.totalSteps']) overrides.push({ flag, key, value: null });
     overrides.push({ flag, key: 'stop.epochs', value: parseValue(epochs, '--epochs') });
   }
+  if (steps !== undefined) {
+    const flag = `--steps ${steps}`;
+    // With both flags, the run ends at the first limit that it reaches.
+    for (const key of epochs === undefined ? ['stop.epochs', 'stop.totalSteps'] : [])
+      overrides.push({ flag, key, value: null });
+    overrides.push({ flag, key: 'stop.steps', value: parseValue(steps, '--steps') });
+  }
+  if (batchSize !== undefined)
+    overrides.push({
+      flag: `--batch-size ${batchSize}`,
+      key: 'batchSize',
+      value: parseValue(batchSize, '--batch-size'),
+    });
   if (runName !== undefined) overrides.push({ flag: `--name ${runName}`, key: 'name', value: runName });
   return overrides;
 }

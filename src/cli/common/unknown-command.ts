@@ -10,15 +10,32 @@ type WithErrors = Command & Record<'unknownCommand' | 'unknownOption', (flag?: s
 export function hintAtUnknown(
   command: Command,
   error: 'unknownCommand' | 'unknownOption',
-  hintFor: (word: string) => string,
+  hintFor: (word: string) => string | undefined,
 ): Command {
   const refuse = (command as WithErrors)[error].bind(command);
   (command as WithErrors)[error] = (flag) => {
-    command.showHelpAfterError(plain(withCommandPrefix(hintFor(flag ?? command.args[0]!))));
+    const hint = hintFor(flag ?? command.args[0]!);
+    if (hint !== undefined) command.showHelpAfterError(plain(withCommandPrefix(hint)));
     return refuse(flag);
   };
   return command;
 }
+
+/** Words that other tools have as commands, or that are subcommands here, and the command for each. */
+const GUESSED_COMMANDS = new Map(
+  Object.entries({
+    'runs compare RUN RUN': ['compare', 'diff'],
+    runs: ['list', 'ls', 'ps'],
+    'runs submit RUN.yaml': ['submit'],
+    'status RUN': ['show'],
+    'export RUN --push OWNER/NAME': ['push'],
+    'train --model MODEL --data FILE': ['finetune', 'fine-tune', 'sft', 'dpo'],
+    'sample RUN --prompt TEXT': ['generate'],
+  }).flatMap(([command, words]) => words.map((word) => [word, `Use: heliotrope ${command}`] as const)),
+);
+
+export const hintAtGuessedCommands = (program: Command): Command =>
+  hintAtUnknown(program, 'unknownCommand', (word) => GUESSED_COMMANDS.get(word));
 
 function refuseUnknownCommand(command: Command): void {
   if (command.commands.length === 0 || command.registeredArguments.length > 0) return;

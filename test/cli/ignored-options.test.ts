@@ -8,6 +8,7 @@ import { buildProgram } from '../../src/cli/program.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 
 const ADDRESS = 'host port announce trustProxy allowOrigin tlsCert tlsKey';
+const RUN_FLAGS = 'model data lr epochs steps batchSize set settings';
 const CONDITIONS = `maxCarbon maxPrice prefer minSpeed minUplink minReliability gpu minGpuMemory region attribute
   signedBy hours sdl`;
 
@@ -19,9 +20,9 @@ const REVIEWED: Readonly<Record<string, string>> = {
   quickstart: 'sun community compare steps',
   init: 'out kind target',
   chat: 'serve',
-  train: 'model data lr epochs set settings parent name verbose resume device engine dryRun on budget gpu minGpuMemory',
-  serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands settings`,
-  run: 'model data lr epochs set settings host name local budget deadline follow upload yes shareName',
+  train: `${RUN_FLAGS} parent name verbose resume device engine dryRun on budget gpu minGpuMemory helpAll`,
+  serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands ${RUN_FLAGS} name`,
+  run: `${RUN_FLAGS} host name local budget deadline follow upload yes shareName`,
   login: 'showToken browser',
   community: `${ADDRESS} free operator maxJobs gridSources dataRoot store blobs peerAddress log parent credits addCredits storageGb
     maxRunning shares suspend yes providers group uses days name retry requireStepChecks displayName email resultsGb
@@ -47,7 +48,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
     rent hours lora quantization context`,
   eval: 'compare data tokens task limit fewshot chat context field device',
   predict: 'data out',
-  runs: 'model data lr epochs set settings out withKeys host name local budget deadline follow upload yes steps format remove shareName details',
+  runs: `${RUN_FLAGS} out withKeys host name local budget deadline follow upload yes format remove shareName details`,
   dashboard: 'port public',
   token: 'role name expires run island',
   market: `${ADDRESS} ${CONDITIONS} store fee silence parent market islands budget stand byHand keep all`,

@@ -5,7 +5,6 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
-import { plain } from '../../src/util/terminal-text.ts';
 import { ROOT, run, scratch, start } from '../e2e/command.ts';
 import { CTRL_C, CTRL_D, inTerminal } from '../e2e/terminal.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
@@ -78,7 +77,7 @@ async function askEveryWay(cwd: string, model: string, question: string, tempera
     return JSON.parse((await chat.shows(/\{\n.*?^\}/ms))[0]);
   };
   const [first, second] = [await ask(question), await ask(question)];
-  expect(plain(first.answer).trim()).toBe(answer);
+  expect(first.answer.trim()).toBe(answer);
   expect(second.promptTokens).toBeGreaterThan(first.promptTokens);
   expect(await ask(`/clear\r"""\r${question}\r"""`)).toEqual(first);
   const lines = `${question}\r${question}`;

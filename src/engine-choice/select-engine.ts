@@ -9,7 +9,7 @@ import { type Gpu, marketModel, visibleDevices } from '../accelerator/gpus/gpu.t
 import { hipTargets, inHipOrder } from '../accelerator/gpus/hip-order.ts';
 import { systemProbe } from '../accelerator/gpus/probe.ts';
 import { type Build, chooseBuilds } from '../accelerator/install/builds.ts';
-import { findPytorch, serves } from '../accelerator/install/environment.ts';
+import { findPytorch, serves, wheelPython } from '../accelerator/install/environment.ts';
 import { obtainPytorch } from '../accelerator/install/obtain.ts';
 import type { ParameterCounts } from '../island/core/memory-need.ts';
 import { embeddedEngineReason } from '../island/node/trainer/pytorch-engine.ts';
@@ -134,6 +134,8 @@ class Selector {
   #run: KnownRun | undefined;
   /** Why each faster path is not used. */
   readonly #obstacles: string[] = [];
+  /** Failed self-tests of the wheel's Python. They are no obstacle if the managed install passes. */
+  readonly #wheelFailures: string[] = [];
 
   constructor({ device = 'auto', engine }: EngineOptions, context: SelectionContext, machine: typeof MACHINE) {
     this.#device = device;
@@ -215,9 +217,18 @@ class Selector {
     if (supported.length > 0 || found.every(({ integrated }) => integrated))
       for (const reason of reasons) this.#context.explain?.(reason);
     else for (const reason of reasons) this.#blocked(reason);
-    const python = supported.length === 0 ? undefined : await this.#python(builds);
-    if (python === undefined) return undefined;
-    const gpus = await this.#withSelectors(supported, found, python);
+    if (supported.length === 0) return undefined;
+    return this.#withPython(builds, async (python) =>
+      this.#passingGroups(await this.#withSelectors(supported, found, python), device, python),
+    );
+  }
+
+  /** The islands' groups of GPUs on which `python` passes the self-test. */
+  async #passingGroups(
+    gpus: readonly Gpu[],
+    device: string,
+    python: string,
+  ): Promise<readonly Selection[] | undefined> {
     const on = (group: readonly Gpu[], variables: Readonly<Record<string, string>>): Selection => {
       const env = visibleDevices(group);
       // Without a variable that hides the other GPUs, a single one is named by its index.
@@ -276,14 +287,14 @@ class Selector {
     const isRequired = this.#engine === 'pytorch';
     const isInstalled = this.#machine.findPytorch(this.#context.environment) !== undefined;
     if (!isRequired && (this.#engine === 'embedded' || !isInstalled)) return [EMBEDDED_CPU];
-    const python = await this.#python(this.#machine.builds([]).builds);
-    if (python !== undefined) {
+    const passed = await this.#withPython(this.#machine.builds([]).builds, async (python) => {
       const pytorch = { python, device: 'cpu', gpus: 1, env: {} };
       const selection: Selection = { device: 'cpu', pytorch, mayFallBack: !isRequired };
       // The self-test compares training steps, and a CPU has no driver to distrust.
       if (this.#context.inferenceReason !== undefined) return [selection];
-      if (await this.#passes(isRequired ? 'check' : 'compare', selection, [])) return [selection];
-    }
+      return (await this.#passes(isRequired ? 'check' : 'compare', selection, [])) ? [selection] : undefined;
+    });
+    if (passed !== undefined) return passed;
     if (!isRequired) return [EMBEDDED_CPU];
     if (this.#pyTorchReason !== undefined)
       throw new HelioError(
@@ -299,9 +310,42 @@ class Selector {
     );
   }
 
+  /** Calls `attempt` with a Python that has one of `builds`, and again with the managed one if the wheel's fails. */
+  async #withPython(
+    builds: readonly Build[],
+    attempt: (python: string) => Promise<readonly Selection[] | undefined>,
+  ): Promise<readonly Selection[] | undefined> {
+    const { environment, explain } = this.#context;
+    const first = await this.#python(builds, environment);
+    if (first === undefined) return undefined;
+    const passed = await attempt(first);
+    const failures = this.#wheelFailures.splice(0);
+    const [failure] = failures;
+    const reportFailures = (): void => {
+      for (const each of failures) this.#blocked(each, false);
+    };
+    // A download that only the CPU would use is not worth a question, unless the run needs PyTorch.
+    const isOptional = builds[0]?.device === 'cpu' && this.#engine !== 'pytorch';
+    const withoutWheel = { ...environment, HELIOTROPE_PYTHON: '' };
+    const found = this.#machine.findPytorch(withoutWheel)?.installed;
+    const isInstalled = found !== undefined && serves(found, builds);
+    if (passed !== undefined || failure === undefined || (isOptional && !isInstalled)) {
+      reportFailures();
+      return passed;
+    }
+    // The user reads why before being asked for the download.
+    if (!isInstalled && this.#context.confirm !== undefined) this.#context.say(failure);
+    else if (!isInstalled) reportFailures();
+    const managed = await this.#python(builds, withoutWheel);
+    const replaced = managed === undefined ? undefined : await attempt(managed);
+    if (replaced === undefined) reportFailures();
+    else explain?.(`${failure} The managed install is used instead.`);
+    return replaced;
+  }
+
   /** A Python with one of `builds`, installed now if the run is worth it and the user agrees. */
-  async #python(builds: readonly Build[]): Promise<string | undefined> {
-    const { environment, confirm, fetchRun, say, signal } = this.#context;
+  async #python(builds: readonly Build[], environment: NodeJS.ProcessEnv): Promise<string | undefined> {
+    const { confirm, fetchRun, say, signal } = this.#context;
     const found = this.#machine.findPytorch(environment);
     const isInstalled = found !== undefined && (found.installed === undefined || serves(found.installed, builds));
     if (!isInstalled && confirm !== undefined && this.#isAutomatic) this.#run ??= await fetchRun?.();
@@ -330,9 +374,10 @@ class Selector {
     const { failure, speedup } = await this.#machine.selfTest({ task, selection, threads }, gpus, this.#context);
     const subject = describeSelection(selection);
     if (failure !== undefined) {
-      const python = selection.pytorch && environment.HELIOTROPE_PYTHON;
-      const origin = python ? ` It used HELIOTROPE_PYTHON (${python}); correct or unset that variable.` : '';
-      this.#blocked(`${subject} failed its self-test: ${failure}.${origin}`, false);
+      const [failed, python] = [`${subject} failed its self-test: ${failure}.`, selection.pytorch?.python];
+      if (python === undefined || python !== environment.HELIOTROPE_PYTHON) this.#blocked(failed, false);
+      else if (python === wheelPython(environment)) this.#wheelFailures.push(`${failed} It used ${python}.`);
+      else this.#blocked(`${failed} It used HELIOTROPE_PYTHON (${python}); correct or unset that variable.`, false);
       return false;
     }
     const speed =

@@ -1,13 +1,14 @@
 import { describe, expect, it } from 'vitest';
 import type { Gpu } from '../../src/accelerator/gpus/gpu.ts';
 import { chooseBuilds, thisMachine } from '../../src/accelerator/install/builds.ts';
+import { findPytorch } from '../../src/accelerator/install/environment.ts';
 import { countsOf } from '../../src/config/checks/memory-checks.ts';
 import { readRunFile, resolveRunFile } from '../../src/config/run-file.ts';
 import { countLocalDevices } from '../../src/engine-choice/local-devices.ts';
 import type { EngineOptions } from '../../src/engine-choice/options.ts';
 import type { ProbeResult } from '../../src/engine-choice/probe.ts';
 import { runWithFallback } from '../../src/engine-choice/run-with-fallback.ts';
-import { type KnownRun, type SelectionContext, selectEngine } from '../../src/engine-choice/select-engine.ts';
+import { type KnownRun, MACHINE, type SelectionContext, selectEngine } from '../../src/engine-choice/select-engine.ts';
 import { describeSelection, readSelection, selectionArguments } from '../../src/engine-choice/selection.ts';
 import { measureSelection } from '../../src/run/market/measure-machine.ts';
 import { HelioError } from '../../src/util/errors.ts';
@@ -119,6 +120,63 @@ it.each([
     { gpus: [{ ...RADEON, gfxTarget }], isInstalled: true, environment, results },
   );
   expect(selections[0]!.pytorch!.env.TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL).toBe(value);
+});
+
+describe("the wheel's PyTorch on Windows", () => {
+  const OF_WHEEL = { HELIOTROPE_PYTHON: '/venv', HELIOTROPE_WHEEL_PYTHON: '/venv' };
+  const WINDOWS = { platform: 'win32', arch: 'x64', release: '10.0.26100' } as const;
+  const CPU_BUILD = 'Torch not compiled with CUDA enabled';
+
+  async function choose({ isInstalled = false, failure = CPU_BUILD, ...context }: Setup & { failure?: string }) {
+    const [said, faults]: [string[], string[]] = [[], []];
+    const installed = { folder: 'env-a', build: chooseBuilds(gpus, WINDOWS).builds[0]!, packages: [] };
+    const managed = { source: 'managed', python: '/managed', installed } as const;
+    const find = (environment: NodeJS.ProcessEnv) =>
+      environment.HELIOTROPE_PYTHON ? findPytorch(environment) : isInstalled ? managed : undefined;
+    const explain = (sentence: string, ok = true): void => void (ok || faults.push(sentence));
+    const [selection] = await selectEngine(
+      { engine: 'pytorch' },
+      { environment: OF_WHEEL, threads: 2, say: (sentence) => said.push(sentence), explain, ...context },
+      {
+        ...MACHINE,
+        gpus: async () => gpus,
+        builds: (found) => chooseBuilds(found, WINDOWS),
+        findPytorch: find,
+        async obtainPytorch(_, { environment, confirm }) {
+          const pytorch = find(environment) ?? ((await confirm?.('Download?')) ? managed : undefined);
+          return pytorch === undefined ? { kind: 'unavailable', reason: 'Not installed.' } : { kind: 'ready', pytorch };
+        },
+        selfTest: async ({ selection: { pytorch } }) =>
+          failure !== '' && pytorch!.python === '/venv' && pytorch!.device === 'cuda' ? { failure } : {},
+      },
+    );
+    return { chosen: `${selection!.pytorch!.python} ${selection!.pytorch!.device}`, said, faults };
+  }
+  const FAILED = `${ON_GPU} failed its self-test: ${CPU_BUILD}. It used /venv.`;
+
+  it('is used if it runs on the GPU', async () => {
+    expect(await choose({ isInstalled: true, failure: '' })).toMatchObject({ chosen: '/venv cuda', faults: [] });
+  });
+
+  it('leads to the offer of the managed install if it is a CPU build', async () => {
+    const said = [FAILED, `training with ${ON_GPU}`];
+    expect(await choose({ confirm })).toEqual({ chosen: '/managed cuda', said, faults: [] });
+  });
+
+  it('yields to an existing managed install without a warning', async () => {
+    const said = [`training with ${ON_GPU}`];
+    expect(await choose({ isInstalled: true })).toEqual({ chosen: '/managed cuda', said, faults: [] });
+  });
+
+  it('trains on the CPU if nobody confirms the download', async () => {
+    const said = [`${FAILED} Not installed.`, `training with ${ON_CPU}`];
+    expect(await choose({})).toEqual({ chosen: '/venv cpu', said, faults: [FAILED] });
+  });
+
+  it('is not replaced if the user has named it', async () => {
+    const environment = { ...OF_WHEEL, HELIOTROPE_WHEEL_PYTHON: '/other' };
+    expect((await choose({ isInstalled: true, environment })).chosen).toBe('/venv cpu');
+  });
 });
 
 describe('--device auto', () => {

@@ -65,6 +65,13 @@ export function findManaged(environment: NodeJS.ProcessEnv): ManagedPytorch | un
 export const findPytorch = (environment: NodeJS.ProcessEnv): Pytorch | undefined =>
   environment.HELIOTROPE_PYTHON ? { source: 'own', python: environment.HELIOTROPE_PYTHON } : findManaged(environment);
 
+/**
+ * The Python in which the wheel is installed, if `HELIOTROPE_PYTHON` names it only because the wheel has set that
+ * variable. The managed install replaces it where it fails.
+ */
+export const wheelPython = ({ HELIOTROPE_PYTHON: python, HELIOTROPE_WHEEL_PYTHON }: NodeJS.ProcessEnv) =>
+  python && python === HELIOTROPE_WHEEL_PYTHON ? python : undefined;
+
 /** Whether the install runs on the hardware that `builds` were chosen for. Every build runs on the CPU. */
 export const serves = ({ build }: Installed, builds: readonly Build[]): boolean =>
   builds.some(({ id }) => id === build.id || id === 'cpu');

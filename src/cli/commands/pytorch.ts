@@ -5,11 +5,13 @@ import { systemProbe } from '../../accelerator/gpus/probe.ts';
 import { type BuildChoice, chooseBuilds, describeBuild, PACKAGES } from '../../accelerator/install/builds.ts';
 import { checkPytorch } from '../../accelerator/install/check.ts';
 import {
+  findManaged,
   findPytorch,
   type ManagedPytorch,
   pytorchFolder,
   recordedPytorch,
   serves,
+  wheelPython,
 } from '../../accelerator/install/environment.ts';
 import { isCurrent, isUpgradable, removePytorch } from '../../accelerator/install/install.ts';
 import {
@@ -71,7 +73,10 @@ async function install(mode: 'install' | 'repair', options: InstallOptions, cont
   if (choice.builds.length === 0)
     throw new HelioError('HELIO-2003', choice.reasons.join(' '), 'Set HELIOTROPE_PYTHON to a Python that has PyTorch.');
   for (const reason of choice.reasons) tell(reason);
-  if (environment.HELIOTROPE_PYTHON) tell('HELIOTROPE_PYTHON is set, so islands use that Python and not this install.');
+  const wheel = wheelPython(environment);
+  if (wheel !== undefined) tell(`Islands use this install where the PyTorch of ${wheel} fails its self-test.`);
+  else if (environment.HELIOTROPE_PYTHON)
+    tell('HELIOTROPE_PYTHON is set, so islands use that Python and not this install.');
 
   const finished = ({ python, installed }: ManagedPytorch, changed: boolean): number => {
     if (context.json) printJson({ python, build: installed.build, changed });
@@ -135,14 +140,22 @@ async function status({ environment, json }: CommandContext): Promise<number> {
   }
   print(`GPU      ${chosen.length === 0 ? 'none that can train' : `${chosen.length} × ${describeGpu(chosen[0]!)}`}`);
   for (const reason of reasons) print(`         ${reason}`);
+  const isOfWheel = wheelPython(environment) !== undefined;
   if (pytorch === undefined || health === undefined) print('PyTorch  not installed');
   else {
-    const origin = pytorch.source === 'own' ? 'HELIOTROPE_PYTHON' : pytorch.installed.build.label;
-    const remedy =
-      pytorch.source === 'own' ? 'Correct or unset HELIOTROPE_PYTHON.' : 'Run `heliotrope pytorch repair`.';
+    const [origin, remedy] =
+      pytorch.source === 'managed'
+        ? [pytorch.installed.build.label, 'Run `heliotrope pytorch repair`.']
+        : isOfWheel
+          ? ['this Python environment', 'Install it again with pip, or run `heliotrope pytorch install`.']
+          : ['HELIOTROPE_PYTHON', 'Correct or unset HELIOTROPE_PYTHON.'];
     print(`PyTorch  ${health.ok ? `${health.torch} (${origin})` : `does not work: ${health.problem}. ${remedy}`}`);
     print(`Python   ${pytorch.python}${health.ok ? ` (${health.python})` : ''}`);
   }
+  const fallback = isOfWheel ? findManaged(environment) : undefined;
+  if (fallback !== undefined) print(`Fallback ${describeBuild(fallback.installed.build)}, the managed install`);
+  else if (isOfWheel && chosen.length > 0)
+    print('\nIf `heliotrope doctor` finds that it cannot use the GPU, run `heliotrope pytorch install`.');
   const isServed = pytorch !== undefined && (pytorch.source === 'own' || serves(pytorch.installed, builds));
   if (recommended !== undefined && !isServed)
     print(`\n\`heliotrope pytorch install\` downloads ${describeBuild(recommended)}, ${downloadSize(builds)}.`);

@@ -50,7 +50,8 @@ def _own_program() -> list[str] | None:
 def program_environment(command: str) -> dict[str, str]:
     """The environment in which the program uses this Python's PyTorch, unless HELIOTROPE_PYTHON is set.
 
-    Prints what to install if `command` may need PyTorch, and this one is unusable.
+    The program falls back to its managed install if this PyTorch fails its self-test, as a CPU build does on
+    a GPU. Prints what to install if `command` may need PyTorch, and this one is unusable.
     """
     environment = dict(os.environ)
     # A run starts several processes, which would otherwise each compile the same files.
@@ -67,7 +68,8 @@ def program_environment(command: str) -> dict[str, str]:
     missing = [f'"torch>={_MIN_TORCH[0]}.{_MIN_TORCH[1]}"'] if is_old else []
     missing += [name for name in ("numpy", "safetensors") if find_spec(name) is None]
     if not missing:
-        environment["HELIOTROPE_PYTHON"] = sys.executable
+        # The second variable says that the user has not chosen this Python.
+        environment["HELIOTROPE_PYTHON"] = environment["HELIOTROPE_WHEEL_PYTHON"] = sys.executable
     elif command in _COMMANDS_WITH_PYTORCH:
         print(
             f"warning: PyTorch {version} in {sys.prefix} is not used. "

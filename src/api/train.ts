@@ -13,7 +13,8 @@ import { requireLocalMemory } from '../engine-choice/local-islands.ts';
 import type { EngineOptions } from '../engine-choice/options.ts';
 import { selectEngine, withoutRepeats } from '../engine-choice/select-engine.ts';
 import { EMBEDDED_CPU, selectionArguments } from '../engine-choice/selection.ts';
-import { placeOfModel } from '../hub/model.ts';
+import { transformersProblem } from '../engine-choice/transformers-version.ts';
+import { fetchHubConfig, hubNameOf, placeOfModel } from '../hub/model.ts';
 import { findPython } from '../launch/local/find-python.ts';
 import { type LocalRun, runLocally } from '../launch/local/local-run.ts';
 import type { RunInHomes } from '../launch/simulated/run-in-homes.ts';
@@ -143,6 +144,18 @@ function baseReasonOf({ model: { base } }: Job, folder: string): string | undefi
   return model !== undefined && needsPyTorch(model) ? `only transformers builds this ${titleOf(model)}` : undefined;
 }
 
+/** Refuses a base that the user's own Python cannot build, when at most its config.json has been downloaded. */
+async function requireTransformers({ job, folder }: ReadRun, python: string, context: EngineContext): Promise<void> {
+  const { base } = job.model;
+  const problem = base && (await transformersProblem(python, context.environment));
+  if (!problem) return;
+  const options = { environment: context.environment, say: () => {} };
+  // The download of the whole model reports a failure.
+  const place = hubNameOf(base) === undefined ? base : await fetchHubConfig(base, options).catch(() => base);
+  const known = { ...job, model: { ...job.model, base: place } };
+  if (baseReasonOf(known, folder) !== undefined || (await isClassifierRun(known, folder))) throw problem;
+}
+
 async function selectFor(
   { job, folder }: ReadRun,
   options: LocalTraining,
@@ -160,6 +173,9 @@ async function selectFor(
   const selections = await selectEngine(options, { ...context, say: notify, threads, islands, run }).catch(
     (error: unknown) => (context.signal.aborted ? [EMBEDDED_CPU] : Promise.reject(error)),
   );
+  const own = context.environment.HELIOTROPE_PYTHON;
+  if (own && (selections[0]!.pytorch?.python ?? own) === own)
+    await requireTransformers({ job, folder }, own, { ...context, notify });
   return selections.map(selectionArguments);
 }
 

@@ -80,6 +80,16 @@ export function assembleTokenizer(source: ModelSource, folder: string): Promise<
   );
 }
 
+/** Like {@link assemble}, but only for config.json. */
+export function assembleConfig(source: ModelSource, folder: string): Promise<number> {
+  makeFolder(folder);
+  return gather(
+    source,
+    source.files.filter((file) => file.path === 'config.json'),
+    folder,
+  );
+}
+
 /** Shards are named in many ways, so the index decides which files are weights. */
 function weightsOf({ name, files }: ModelSource, folder: string): readonly RepoFile[] {
   const available = new Map(files.filter((file) => WEIGHTS.test(file.path)).map((file) => [file.path, file]));

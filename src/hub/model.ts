@@ -8,7 +8,7 @@ import { makeFolder, writeFileAtomic } from '../util/files.ts';
 import { readRebuildable } from '../util/json-file.ts';
 import { renamePath } from '../util/platform/files.ts';
 import { hubDownloadsFolder } from '../util/state-folder.ts';
-import { assemble, assembleTokenizer, type ModelSource } from './assemble.ts';
+import { assemble, assembleConfig, assembleTokenizer, type ModelSource } from './assemble.ts';
 import { HubClient, HubUnavailable, unusableModel } from './client.ts';
 import { HubCache, isOffline } from './local-cache.ts';
 import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
@@ -84,11 +84,18 @@ export async function fetchHubModel(model: string, options: HubOptions = {}): Pr
  * @param model an `hf://` name
  * @returns their folder
  */
-export async function fetchHubTokenizer(model: string, options: HubOptions = {}): Promise<string> {
+export const fetchHubTokenizer = (model: string, options: HubOptions = {}): Promise<string> =>
+  fetchPart(model, 'tokenizer', options, assembleTokenizer);
+
+/** Like {@link fetchHubTokenizer}, for config.json. */
+export const fetchHubConfig = (model: string, options: HubOptions = {}): Promise<string> =>
+  fetchPart(model, 'config', options, assembleConfig);
+
+async function fetchPart(model: string, part: string, options: HubOptions, collect: Collect): Promise<string> {
   const whole = placeOfModel(model, '');
   if (existsSync(whole)) return whole;
-  const place = `${whole}#tokenizer`;
-  await fetchOnce(hubNameOf(model)!, place, options, assembleTokenizer);
+  const place = `${whole}#${part}`;
+  await fetchOnce(hubNameOf(model)!, place, options, collect);
   return place;
 }
 

@@ -5,7 +5,8 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { engineArgumentsFor } from '../../src/api/train.ts';
 import { modelChain } from '../../src/config/model-chain.ts';
 import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../src/hub/model.ts';
 
@@ -19,6 +20,7 @@ const config = Buffer.from(
   }),
 );
 const bert = Buffer.from('{"model_type": "bert"}');
+const gemma = Buffer.from(config.toString().replace('llama', 'gemma'));
 const adapter = Buffer.from('{"peft_type": "LORA", "base_model_name_or_path": "sun/small"}');
 const [TOOL_USE, template] = ['additional_chat_templates/tool_use.jinja', Buffer.from('{{ tools }}')];
 const weights = Buffer.alloc(200_000, 7);
@@ -56,6 +58,10 @@ const LISTS: Readonly<Record<string, unknown>> = {
     file('model.safetensors', weights, 'a'.repeat(40), sha256),
   ],
   'sun/bert': [file('config.json', bert, hashOfBlob(bert)), file('model.safetensors', weights, 'a'.repeat(40), sha256)],
+  'sun/gemma': [
+    file('config.json', gemma, hashOfBlob(gemma)),
+    file('model.safetensors', weights, 'a'.repeat(40), sha256),
+  ],
   'sun/adapter': [
     file('adapter_config.json', adapter, hashOfBlob(adapter)),
     file('adapter_model.safetensors', weights, 'a'.repeat(40), sha256),
@@ -88,7 +94,8 @@ beforeAll(async () => {
     if (url.endsWith(TOOL_USE)) return response.end(template);
     if (url.endsWith('.safetensors')) return response.writeHead(302, { location: `${origin(store)}/weights` }).end();
     if (url.endsWith('/adapter_config.json')) return response.end(adapter);
-    if (url.endsWith('/config.json')) return response.end(url.includes('bert') ? bert : config);
+    if (url.endsWith('/config.json'))
+      return response.end(url.includes('bert') ? bert : url.includes('gemma') ? gemma : config);
     return response.writeHead(name === 'sun/gated' ? 401 : 404).end();
   });
   store = createServer({ key, cert }, ({ url, headers }, response) => {
@@ -214,3 +221,29 @@ describe('a model of the Hub', () => {
     expect(hubNameOf('hf://../../etc')).toBeUndefined();
   });
 });
+
+it.each([
+  ['gemma', '5.15.0', true],
+  ['gemma', '5.9.1', true],
+  ['gemma', '5.27.0', false],
+  ['small', '5.15.0', false],
+])(
+  'before its weights are downloaded, sun/%s with transformers %s is refused: %s',
+  async (name, version, isRefused) => {
+    const folder = mkdtempSync(path.join(home, 'python-'));
+    mkdirSync(path.join(folder, `transformers-${version}.dist-info`));
+    const metadata = `Name: transformers\nVersion: ${version}\n`;
+    writeFileSync(path.join(folder, `transformers-${version}.dist-info/METADATA`), metadata);
+    writeFileSync(path.join(folder, 'a.txt'), 'text');
+    writeFileSync(path.join(folder, 'run.yaml'), `data: a.txt\nislands: 1\nmodel: { base: 'hf://sun/${name}' }`);
+    // A local run cannot be given the certificate of this test's Hub.
+    vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', '0');
+    onTestFinished(() => void vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', undefined));
+    const environment = { ...process.env, HF_ENDPOINT: origin(hub), HELIOTROPE_PYTHON: 'python3', PYTHONPATH: folder };
+    const context = { environment, notify: () => {}, signal: new AbortController().signal };
+    const chosen = engineArgumentsFor(path.join(folder, 'run.yaml'), { device: 'cpu' }, context);
+    if (isRefused) await expect(chosen).rejects.toThrow(`needs transformers 5.27 or later, and python3 has ${version}`);
+    else await chosen;
+    expect(asked.join()).not.toContain('safetensors');
+  },
+);

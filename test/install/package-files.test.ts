@@ -20,11 +20,13 @@ const texts = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'ut
 describe('messages and docs', () => {
   const INSTALLER = String.raw`\b(?:(?:pip3?|pipx|uv|npm|pnpm|yarn|bun|conda|brew) (?:\w+ )?(?:install|i|add|exec|dlx)|npx|bunx|uvx|pipx run)`;
   const BARE_NAME = new RegExp(
-    String.raw`${INSTALLER}(?: +-[\w=-]+)* +["'\\]*heliotrope(?:-island)?(?![\w/-]|\.\w|@git\+)|(?<![\w/])heliotrope\[(?:torch|hf|lightning)`,
+    String.raw`${INSTALLER}(?: +-[\w=-]+)* +["'\\]*heliotrope(?:-island)?(?![\w/-]|\.\w|@git\+|\[\w+\] @ git\+)|(?<![\w/])heliotrope\[(?:torch|engine|hf|lightning)(?!\] @ git\+)`,
   );
 
   it.each([
     ["pip install 'heliotrope[torch]'", true],
+    ["pip install 'heliotrope[engine]'", true],
+    ['pip install "heliotrope[engine] @ git+file://$PWD#subdirectory=python"', false],
     ['npm install --global heliotrope', true],
     ['npx -y heliotrope@latest join', true],
     ['uv tool install heliotrope-island', true],

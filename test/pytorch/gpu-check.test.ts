@@ -39,3 +39,11 @@ it.each<[string, (request: TrialRequest) => boolean, Partial<TrialResult> | Heli
   const findings = await gpuFindings(trial, OPTIONS);
   expect([findings.length, ...findings.filter(({ ok }) => !ok).map((each) => each.name)]).toEqual([6, name]);
 });
+
+it('a missing library gets its own remedy, and other faults ask for a report', async () => {
+  const trial = async ({ quantization }: TrialRequest): Promise<TrialResult> => {
+    throw new HelioError(quantization ? 'HELIO-4006' : 'HELIO-2005', 'It failed.', 'Run `pip install bitsandbytes`.');
+  };
+  const others = (await gpuFindings(trial, OPTIONS)).filter(({ fix }) => !fix!.includes('GPU report'));
+  expect(others).toMatchObject([{ name: 'NF4 base', fix: 'Run `pip install bitsandbytes`.' }]);
+});

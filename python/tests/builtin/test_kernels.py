@@ -84,7 +84,7 @@ def test_a_missing_package_is_reported(model_type, package, tmp_path, monkeypatc
     monkeypatch.setattr(sys, "meta_path", [Missing(), *sys.meta_path])
     pair = Pair(tmp_path, model_type)
     [said] = pair.said
-    assert said.endswith(f": {package} is not installed (run `heliotrope pytorch install`)")
+    assert f": {package} is not installed (run `pip install --no-deps einops fla-core" in said
     assert pair.gradient_error() == 0
 
 

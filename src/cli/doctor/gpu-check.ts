@@ -92,15 +92,16 @@ export async function gpuFindings(
     if (signal.aborted) break;
     say(`check ${findings.length + 1} of ${Object.keys(checks).length}: ${name}`);
     const verdict = await check().catch((error: unknown): Verdict => {
-      if (error instanceof HelioError) return { ok: false, found: error.what };
-      throw error;
+      if (!(error instanceof HelioError)) throw error;
+      // A missing library is no fault of the GPU.
+      return { ok: false, found: error.what, ...(error.code === 'HELIO-4006' && { fix: error.remedy }) };
     });
-    findings.push({ name, ...verdict, ...(!verdict.ok && !signal.aborted && { fix: FIX }) });
+    findings.push({ name, ...(!verdict.ok && !signal.aborted && { fix: FIX }), ...verdict });
   }
   return findings;
 }
 
-type Verdict = Pick<Finding, 'ok' | 'found'>;
+type Verdict = Pick<Finding, 'ok' | 'found' | 'fix'>;
 
 /** @param skipped the steps of `expected` that came before those of `result` */
 function comparison(expected: TrialResult['steps'], result: TrialResult, skipped: number): Verdict {

@@ -29,7 +29,7 @@ from heliotrope.builtin.kernels.swiglu import swiglu_trial
 from heliotrope.builtin.models.attention import chunked_modules, eager_attention_of
 from heliotrope.builtin.models.decoder import SwiGluMlp
 from heliotrope.builtin.models.experts import holds_experts
-from heliotrope.builtin.models.libraries import summary_of
+from heliotrope.builtin.models.libraries import install_command, summary_of
 from heliotrope.builtin.plan import Plan
 from heliotrope.errors import HelioError
 
@@ -141,7 +141,8 @@ def _tested(trial: Trial, device: torch.device, dtype: torch.dtype, say: Callabl
             reason = str(error)
         except ModuleNotFoundError as error:
             package = (error.name or "it").partition(".")[0]
-            reason = f"{package} is not installed (run `heliotrope pytorch install`)"
+            command = install_command("--no-deps einops fla-core liger-kernel")
+            reason = f"{package} is not installed (run {command})"
         except Exception as error:
             reason = f"its self-test failed ({summary_of(error)})"
         # After an illegal memory access, this raises too, and the process cannot use the GPU again.

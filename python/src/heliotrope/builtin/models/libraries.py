@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+from pathlib import Path
 from typing import Any
 
 from heliotrope.errors import HelioError
@@ -26,8 +27,16 @@ def load_library(name: str, purpose: str) -> Any:
         raise HelioError(
             "HELIO-4006",
             f"Python cannot load {package}, which is needed for {purpose}: {summary_of(error)}.",
-            f"Run `heliotrope pytorch install`. For your own Python: `pip install {package}`.",
+            f"Run {install_command(package)}.",
         ) from error
+
+
+def install_command(requirement: str) -> str:
+    """The command that adds packages to this Python, in backticks."""
+    # See src/accelerator/install/environment.ts.
+    if (Path(sys.prefix).parent / "installed.json").is_file():
+        return "`heliotrope pytorch install`"
+    return f"`pip install {requirement}`"
 
 
 def summary_of(error: Exception) -> str:

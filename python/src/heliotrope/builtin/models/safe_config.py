@@ -7,7 +7,7 @@ import re
 from collections.abc import Container, Mapping
 from typing import Any
 
-from heliotrope.builtin.models.libraries import load_library, summary_of
+from heliotrope.builtin.models.libraries import install_command, load_library, summary_of
 from heliotrope.errors import HelioError
 
 # Keys that select code, files or repositories, at any depth. `transformers` sets every unknown key as an
@@ -39,7 +39,7 @@ def safe_config(
     """
     model_type = str(values.get("model_type"))[:80]
     transformers = load_library("transformers", f"{model_type} models")
-    upgrade = "Run `heliotrope pytorch install`. For your own Python: `pip install --upgrade transformers`."
+    upgrade = f"Run {install_command('--upgrade transformers peft')}."
     if tuple(int(part) for part in transformers.__version__.split(".")[:2]) < _MIN_VERSION:
         raise HelioError(
             "HELIO-4006",

@@ -34,6 +34,7 @@ const FOR_REAL_SUITE = {
   desktops: 'mutter and Xvfb for the idle detection tests',
   proxies: 'nginx, Caddy and Squid for the proxy tests',
   'namespace-tools': 'nftables and libfaketime for the community test',
+  'cluster-tools': 'Slurm and an SSH server for the deployment and tunnel tests',
   wine: 'Wine and Node for the Windows tests',
   'wine-python': 'Python and PyTorch for the Windows tests',
 };

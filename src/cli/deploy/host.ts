@@ -38,6 +38,11 @@ ${prepare(island.name)}
 ${startsFullIsland(island) ? START_AND_FORWARD_SIGNALS : ''}${launchOnHost(island, { python: (command) => `exec ${command}`, endpoint: [] })}
 `;
 
+/** Slurm requeues a job after preemption. One minute before the time limit, it signals the script to do so itself. */
+export const REQUEUE_DIRECTIVES = `#SBATCH --signal=B:USR1@60
+#SBATCH --requeue
+#SBATCH --open-mode=append`;
+
 export function slurmScript(island: DeployedIsland): string {
   const { name, nodes, gpus, cpus, memoryGiB } = island;
   const asked = [
@@ -55,9 +60,7 @@ export function slurmScript(island: DeployedIsland): string {
 ${asked.map((option) => `#SBATCH --${option}`).join('\n')}
 # Run one instance at a time, and requeue after preemption or at the time limit.
 #SBATCH --dependency=singleton
-#SBATCH --signal=B:USR1@60
-#SBATCH --requeue
-#SBATCH --open-mode=append
+${REQUEUE_DIRECTIVES}
 ${prepare(name)}
 ${nodes === 1 ? '' : 'first=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)\n'}# One minute before the time limit, leave the run and requeue the job.
 again() {

@@ -11,7 +11,7 @@ import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
-import { slurmScript } from './host.ts';
+import { REQUEUE_DIRECTIVES, slurmScript } from './host.ts';
 import { CORES_PER_RANK, type DeployedIsland } from './island.ts';
 import { asYaml, job } from './kubernetes.ts';
 import { posixQuote } from './shell.ts';
@@ -162,14 +162,22 @@ const workersScript = (
   { name }: PlannedRunOptions,
 ): string => `#!/bin/bash
 # The ${workers.count} merge workers of ${name}, and a spare. Export HELIOTROPE_WORKER_LINK and the bucket's keys, then: sbatch THIS_FILE
+# Each needs ${gibibytes(workers.diskBytes)} GiB of local disk in TMPDIR.
 #SBATCH --job-name=${name}-workers
 #SBATCH --array=1-${withSpare(workers)}
 #SBATCH --cpus-per-task=2
 #SBATCH --mem=${gibibytes(workers.memoryBytes)}G
-#SBATCH --tmp=${gibibytes(workers.diskBytes)}G
-#SBATCH --requeue
+${REQUEUE_DIRECTIVES}
+# One minute before the time limit, stop the worker and requeue this task of the array.
+again() {
+  kill -TERM "$!" 2>/dev/null
+  wait "$!" && exit 0
+  exec scontrol requeue "\${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID"
+}
+trap again USR1
 while :; do
-  heliotrope worker --state "\${TMPDIR:-/tmp}" && exit 0
+  heliotrope worker --state "\${TMPDIR:-/tmp}" &
+  wait "$!" && exit 0
   status=$?
   # Restart after a crash or a kill, but not after an error that the worker has explained.
   case $status in 13[4-9]) sleep 5 ;; *) exit "$status" ;; esac

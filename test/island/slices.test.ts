@@ -75,6 +75,15 @@ it('an island behind a proxy that refuses uploads returns to frames', async () =
   expect(island!.codecs).toHaveLength(ROUNDS);
 });
 
+it.each([400, 403])('an island whose upload URLs expire with HTTP %i asks for new ones', async (status) => {
+  let puts = 0;
+  const requests: TestIsland['requests'] = (real) => ({
+    put: (...request) => (puts++ < 3 ? Promise.reject(new SliceRefused('expired', status)) : real.put(...request)),
+  });
+  const [island] = await trainSliced([{ slices: true, requests }], { hosting: {} });
+  expect([island!.log.join().includes('expired'), puts]).toEqual([false, 3 + 3 * ROUNDS]);
+});
+
 it('an island returns to slices after an outage', async () => {
   let [nowMs, puts] = [0, 0];
   const requests: TestIsland['requests'] = (real) => ({

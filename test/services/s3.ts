@@ -20,7 +20,7 @@ export const HAS_S3 = findSeaweedFs() !== undefined;
 
 const KEYS = { AWS_ACCESS_KEY_ID: 'heliotrope', AWS_SECRET_ACCESS_KEY: 'only-for-tests' };
 /** SeaweedFS creates any bucket to which an administrator writes, unlike S3. */
-const ADMIN_KEYS = { ...KEYS, AWS_ACCESS_KEY_ID: 'administrator' };
+export const ADMIN_KEYS = { ...KEYS, AWS_ACCESS_KEY_ID: 'administrator' };
 const PARTS = ['master', 'volume', 'filer', 's3'];
 const START_MS = 60_000;
 

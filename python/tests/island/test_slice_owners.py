@@ -19,6 +19,7 @@ import pytest
 from heliotrope.codecs.numbers import join_numbers
 from heliotrope.connection import Download, Received
 from heliotrope.connection.route_search import Route
+from heliotrope.connection.slice_client import RequestFailure
 from heliotrope.connection.web_socket import is_near
 from heliotrope.errors import HelioError
 from heliotrope.exchange import FragmentExchange
@@ -32,6 +33,7 @@ from heliotrope.island.outbox import Outgoing
 from heliotrope.island.owners import answer
 from heliotrope.island.partition import partition_of
 from heliotrope.island.slice_owner import SliceOwner
+from heliotrope.island.sliced_upload import SlicedUpload
 from heliotrope.island.state import Contribute, Global
 from heliotrope.island.uploader import Uploader
 from heliotrope.protocol.hashes import content_hash
@@ -221,6 +223,37 @@ def test_a_download_that_failed_keeps_its_slices_but_is_never_used(bucket: Bucke
             await island.receive(download_of(), JOINED)
 
     asyncio.run(download())
+
+
+@pytest.mark.parametrize("status", [400, 403])
+def test_an_upload_asks_for_new_urls_when_they_expire(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+    monkeypatch.setattr(slice_requests, "_RETRY_WAITS_S", (0.0,))
+    kinds: list[str] = []
+    paths: list[str] = []
+
+    def send(message: Any) -> None:
+        kinds.append(message["kind"])
+        if message["kind"] == "upload-begin":
+            upload.offered({"urls": [f"https://bucket.example/{len(kinds)}"]})
+
+    async def put(_owner: int, _method: str, _part: Any, location: Any) -> RequestFailure | None:
+        paths.append(location.path)
+        return RequestFailure(status, "expired") if location.path == "/1" else None
+
+    async def run() -> None:
+        encoded.append(asyncio.get_running_loop().create_future())
+        encoded[0].set_result(SimpleNamespace(hash="0" * 64))
+        await upload.send(lambda _: "signature")
+
+    encoded: list[asyncio.Future[Any]] = []
+    route = SimpleNamespace(fingerprint=None)
+    connection: Any = SimpleNamespace(send=send, base_url="", route=route, reconnect=kinds.append)
+    partition = partition_of(LAYOUT, outer_with("int4"), 4 * SLICE, 1)
+    owners: Any = SimpleNamespace(partition=partition, call=put, tell=lambda *_: None)
+    requests = slice_requests.SliceRequests(connection, owners, "put")
+    upload = SlicedUpload(connection, owners, requests, {"fragment": 0}, encoded)
+    asyncio.run(run())
+    assert (paths, kinds) == (["/1", "/2"], ["upload-begin", "upload-begin", "upload-slice", "upload-end"])
 
 
 @pytest.mark.parametrize("is_host_near", [True, False])

@@ -76,6 +76,7 @@ export class S3Client {
   readonly #signingKeys = new Map<string, ArrayBuffer>();
   readonly #retry: RetryPolicy;
   #region: string;
+  #hasReportedVersioning = false;
 
   constructor(options: S3Options, retry: Partial<RetryPolicy>) {
     this.#options = options;
@@ -132,7 +133,11 @@ export class S3Client {
     const given = { ...this.#retry, ...retry };
     const name = `The blob store ${this.base}`;
     try {
-      return await withRetries(name, given, (attempt) => this.#attempt(request, attempt, given.answerMs), retryReason);
+      const send = (attempt: Attempt) => this.#attempt(request, attempt, given.answerMs);
+      const answer = await withRetries(name, given, send, retryReason);
+      if (request.method === 'DELETE' && answer.headers.get('x-amz-delete-marker') === 'true')
+        await this.#reportVersioning(name);
+      return answer;
     } catch (error) {
       if (error instanceof HelioError) throw error;
       const region = error instanceof RefusedError ? error.otherRegion : undefined;
@@ -145,6 +150,17 @@ export class S3Client {
         { cause: error },
       );
     }
+  }
+
+  /** A bucket with suspended versioning also writes delete markers, but frees the space. */
+  async #reportVersioning(name: string): Promise<void> {
+    if (this.#hasReportedVersioning) return;
+    this.#hasReportedVersioning = true;
+    const setting = await this.request({ method: 'GET', at: '?versioning' }, { forMs: 0 }).then(textOf, () => '');
+    if (inside(setting, 'Status') === 'Suspended') return;
+    this.#retry.say(
+      `${name} keeps deleted objects as old versions, so its size and cost grow with every merge. Suspend its versioning, or add a lifecycle rule that expires noncurrent versions after one day.`,
+    );
   }
 
   /** Sends the request, and sends it again at once with a corrected region or with renewed credentials, once for each. */

@@ -50,8 +50,10 @@ const MAX_ATTEMPTS = 6;
 const FIRST_RETRY_MS = 200;
 /** A connection that ends after this long without one complete slice is better served by frames, which resume sooner. */
 const STALLED_MS = 10_000;
-/** The host has cancelled the transfer, or the URL has expired. */
-const [GONE, FORBIDDEN] = [410, 403];
+/** The host has cancelled the transfer. */
+const GONE = 410;
+/** S3 answers 403 once a URL has expired, and 400 once the temporary credentials that signed it have. */
+const EXPIRED: readonly (number | undefined)[] = [400, 403];
 
 const isTransient = (error: unknown): boolean =>
   !(error instanceof SliceRefused) || [408, 429].includes(error.status ?? 0) || (error.status ?? 0) >= 500;
@@ -158,7 +160,7 @@ export class SliceTransfers {
         const status = error instanceof SliceRefused ? error.status : undefined;
         if (status === GONE) this.#cancel(upload);
         if (signal.aborted) return false;
-        const isExpired = status === FORBIDDEN && attempt < MAX_ATTEMPTS - 1;
+        const isExpired = EXPIRED.includes(status) && attempt < MAX_ATTEMPTS - 1;
         if (isExpired && upload.urls === urls) {
           upload.urls = Promise.withResolvers();
           send(header);

@@ -5,7 +5,8 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { type BlobStore, hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { S3Blobs, s3Options } from '../../../src/coordinator/store/s3-blobs.ts';
-import { HAS_S3, type S3Server, startS3 } from '../../services/s3.ts';
+import { S3Client } from '../../../src/coordinator/store/s3-client.ts';
+import { ADMIN_KEYS, HAS_S3, type S3Server, startS3 } from '../../services/s3.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-blobs-'));
 
@@ -43,6 +44,25 @@ describe.each(HAS_S3 ? STORES : STORES.slice(0, 1))('blobs in %s', (_, open) => 
     expect(await blobs.list()).toEqual([]);
     await expect(blobs.get(hash)).rejects.toMatchObject({ code: expect.stringMatching(/HELIO-3001|HELIO-3006/) });
   });
+});
+
+it.runIf(HAS_S3)('a bucket that keeps deleted objects is reported once', async () => {
+  const options = s3Options('s3://versioned', { ...server.environment, ...ADMIN_KEYS });
+  const bucket = new S3Client(options, {});
+  const warningsWith = async (status?: string): Promise<readonly string[]> => {
+    const body = `<VersioningConfiguration><Status>${status}</Status></VersioningConfiguration>`;
+    await bucket.request({ method: 'PUT', ...(status ? { at: '?versioning', body } : { at: '' }) });
+    const said: string[] = [];
+    const blobs = new S3Blobs(options, `run-${status}`, { say: (sentence) => said.push(sentence) });
+    for (const content of [bytes(1), bytes(2)]) {
+      await blobs.put(hashOf(content), content);
+      await blobs.delete(hashOf(content));
+    }
+    return said.filter((sentence) => sentence.includes('keeps deleted objects'));
+  };
+  expect(await warningsWith()).toEqual([]);
+  expect(await warningsWith('Enabled')).toHaveLength(1);
+  expect(await warningsWith('Suspended')).toEqual([]);
 });
 
 describe('damaged blobs', () => {

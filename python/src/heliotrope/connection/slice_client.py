@@ -83,7 +83,8 @@ class SliceClient:
         try:
             failure = self._attempt(method, location, body, *(kept or _connection_to(location)))
         except ValueError as error:
-            return RequestFailure(400, f"its URL is invalid ({type(error).__name__})")
+            # A status that is not retried.
+            return RequestFailure(404, f"its URL is invalid ({type(error).__name__})")
         # The server may have closed an idle connection.
         is_stale = kept is not None and failure is not None and failure.status == 0
         return self._request(method, location, body) if is_stale else failure

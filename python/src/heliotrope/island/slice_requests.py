@@ -21,7 +21,7 @@ T = TypeVar("T")
 # Waits before each further attempt at a slice. After the last, the island reconnects.
 _RETRY_WAITS_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 # Client errors that a new URL, a cancellation or time can resolve.
-_RETRIED = (403, 408, 410, 429)
+_RETRIED = (400, 403, 408, 410, 429)
 # Consecutive transfers that may fail although the coordinator answers, as when a firewall blocks the bucket.
 _MAX_FAILED_TRANSFERS = 5
 # Those after which the island returns to frames, if the slices go through the host's own port. A proxy may

@@ -18,7 +18,8 @@ from heliotrope.island.transition import malformed
 from heliotrope.protocol.slices import UploadBegin, UploadUrls, slices_hash
 
 _URLS_TIMEOUT_S = 120.0
-_EXPIRED = 403
+# S3 answers 400 once the temporary credentials that signed a URL have expired.
+_EXPIRED = (400, 403)
 _CANCELLED = 410
 
 
@@ -101,7 +102,7 @@ class SlicedUpload:
                 if failure.status == _CANCELLED and tried.startswith("/"):
                     self.stop()
                 elif (
-                    failure.status == _EXPIRED
+                    failure.status in _EXPIRED
                     and self._has_urls.is_set()
                     and tried == self._urls[part.number]
                 ):

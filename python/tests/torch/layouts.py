@@ -9,6 +9,7 @@ import copy
 import json
 import sys
 import tempfile
+import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -38,10 +39,13 @@ import heliotrope
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Work
 from heliotrope.protocol.manifest import Fragment, Tensor
+from heliotrope.torch import model_file
 from heliotrope.torch.conversion import Conversion
 from heliotrope.torch.data_parallel import DataParallel
+from heliotrope.torch.description import Saved
 from heliotrope.torch.fragments import ModelFragments, Span
 from heliotrope.torch.holdings import StoredHoldings
+from heliotrope.torch.model_state import bytes_of
 from heliotrope.torch.parameters import local_tensor
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stored import stored
@@ -619,6 +623,63 @@ def strided_shards() -> None:
                 span = Span(number, 0, values.numel(), 0)
                 model.write(model.scatter([span], {} if into is None else {span: -into}), 0.0, None)
             assert torch.equal(tensor.full_tensor(), -whole)
+
+
+@layout
+def stages_wait_outside_their_own_groups() -> None:
+    """No rank gathers a tensor before rank 0 has written the previous one, however slow its disk is."""
+    mesh, ranks = mesh_of("pp", "dp"), Ranks(60)
+    store = dist.distributed_c10d._get_default_store()
+    first = 3 * mesh["pp"].get_local_rank()
+    written_before: list[int] = []
+
+    class Watched(Saved):
+        def values(self) -> torch.Tensor:
+            written_before.append(store.add("written", 0))
+            return super().values()
+
+    def slowly(values: torch.Tensor) -> memoryview:
+        time.sleep(0.05)
+        store.add("written", 1)
+        return bytes_of(values)
+
+    wholes = {f"w{number}": torch.full((4, 2), float(number)) for number in range(6)}
+    own = list(wholes)[first : first + 3]
+    tensors = [Watched(name, name, distribute_tensor(wholes[name], mesh["dp"], [Shard(0)])) for name in own]
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(model_file, "bytes_of", slowly)
+        file = Path(folder, "model") if ranks.is_first else None
+        model_file.write_described(None, tensors, file, ranks)
+        if file is not None:
+            torch.testing.assert_close(load_file(file), wholes)
+    assert written_before == [first, first + 1, first + 2]
+
+
+@layout
+def offloaded_shards() -> None:
+    """A shard in host memory is gathered on the mesh's device. The meta device stands in for a GPU."""
+    mesh = mesh_of("dp")
+    tensor = distribute_tensor(torch.ones(8, 2), mesh, [Shard(0)])
+    gathered_on: list[str] = []
+
+    def full_tensor(sharded: DTensor) -> torch.Tensor:
+        gathered_on.append(sharded._local_tensor.device.type)
+        return torch.ones(8, 2)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DeviceMesh, "device_type", "meta")
+        patch.setattr(DTensor, "full_tensor", full_tensor)
+        stored(tensor).whole()
+    assert gathered_on == ["meta"]
+
+
+@layout
+def gloo_on_the_wrong_interface() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("GLOO_SOCKET_IFNAME", "missing0")
+        with pytest.raises(HelioError) as raised:
+            Ranks(60)
+    assert "set GLOO_SOCKET_IFNAME" in raised.value.remedy
 
 
 @layout

@@ -19,6 +19,7 @@ NAMES = [
     *("unsynchronized_statistics", "unequal_starts", "tensor_parallel_with_ddp"),
     *("unequal_starts_with_one_batch_and_a_closure", "unequal_starts_of_sub_meshes"),
     *("local_sgd_that_gathers_predictions", "post_local_sgd", "uneven_inputs", "placeholder_losses"),
+    *("stages_wait_outside_their_own_groups", "offloaded_shards", "gloo_on_the_wrong_interface"),
     *in_soak(
         [
             "tensor_parallel_with_reported_tokens",

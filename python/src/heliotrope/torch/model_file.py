@@ -92,6 +92,10 @@ def write_described(
 
     def content(source: int, entry: _Entry) -> memoryview:
         name, dtype, shape = entry
+        # `values` is a collective of the user's group, whose timeout may be minutes. No rank enters it while
+        # rank 0 still writes the tensors of other pipeline stages.
+        if ranks is not None:
+            ranks.gathered_numbers(0)
         values = own[name].values() if name in own else None
         size = dtype.itemsize * math.prod(shape)
         if ranks is not None and source != 0 and size > 0:

@@ -61,8 +61,8 @@ class Ranks:
             raise HelioError(
                 "HELIO-5001",
                 f"The ranks of this island cannot reach each other: {reason}",
-                "If torchrun restarted them, set TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 for it; otherwise "
-                "they try to connect to the previous ranks.",
+                "On several nodes, set GLOO_SOCKET_IFNAME to the network interface that connects them, such "
+                "as eth0. If torchrun restarted the ranks, set TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 for it.",
             ) from error
 
     @property

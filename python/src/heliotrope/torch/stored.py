@@ -88,7 +88,13 @@ class _Distributed(Stored):
         return [local] if len(boxes) == 1 else [local[box.slices] for _, box in boxes]
 
     def whole(self) -> torch.Tensor:
-        return self.tensor.detach().full_tensor()  # type: ignore[no-any-return]
+        from torch.distributed.tensor import DTensor
+
+        local = self.local()
+        # FSDP2 may offload shards to host memory, for which NCCL has no collectives.
+        moved = local.to(self._spec.mesh.device_type)
+        sharded = DTensor(moved, self._spec, requires_grad=False)
+        return sharded.full_tensor().to(local.device)
 
     def mesh_ranks(self) -> list[int]:
         return self._spec.mesh.mesh.flatten().tolist()  # type: ignore[no-any-return]
@@ -137,15 +143,6 @@ class _Distributed(Stored):
 class _Localized(_Distributed):
     def local(self) -> torch.Tensor:
         return self.tensor.detach()  # type: ignore[no-any-return]
-
-    def whole(self) -> torch.Tensor:
-        from torch.distributed.tensor import DTensor
-
-        spec = self._spec
-        sharded = DTensor.from_local(
-            self.local(), spec.mesh, spec.placements, shape=spec.shape, stride=spec.stride
-        )
-        return sharded.full_tensor()
 
 
 def _runs(indices: torch.Tensor) -> list[tuple[int, int, int]]:

@@ -1,4 +1,5 @@
 import type { IncomingMessage } from 'node:http';
+import { isLoopback } from './address.ts';
 
 /** The original addresses of requests that another host of the cluster proxied, after checking Host and Origin. */
 const handedOn = new WeakMap<IncomingMessage, string>();
@@ -24,5 +25,8 @@ export function isLocalRequest(request: IncomingMessage): boolean {
   const { remoteAddress, localAddress, localPort } = request.socket;
   const isSameMachine = remoteAddress !== undefined && remoteAddress === localAddress;
   const isDirect = !isProxied(request) && !isForwarded(request);
-  return isSameMachine && isDirect && request.headers.host?.endsWith(`:${localPort}`) === true;
+  const [, name = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(request.headers.host ?? '') ?? [];
+  // A reverse tunnel delivers to loopback what its client has sent to a public address, often with the same port.
+  const isTunneled = isLoopback(localAddress?.replace(/^::ffff:/, '') ?? '') && !isLoopback(name);
+  return isSameMachine && isDirect && !isTunneled && Number(port) === localPort;
 }

@@ -97,6 +97,7 @@ function linux() {
 
 /**
  * An app without a Dock icon. Without the architecture, macOS would ask for Rosetta to run a script.
+ * ONNX Runtime needs macOS 14.
  *
  * @type {(name: string, version: string, script: string) => Record<string, string>}
  */
@@ -112,6 +113,7 @@ const app = (name, version, script) => ({
   <key>CFBundlePackageType</key><string>APPL</string>
   <key>CFBundleShortVersionString</key><string>${version}</string>
   <key>LSArchitecturePriority</key><array><string>arm64</string></array>
+  <key>LSMinimumSystemVersion</key><string>14.0</string>
   <key>LSUIElement</key><true/>
   <key>NSLocalNetworkUsageDescription</key><string>Heliotrope reads your home's meters.</string>
 </dict>

@@ -22,6 +22,7 @@ import { pack } from '../../scripts/build/pack.mjs';
 import { PAGE_PACKAGES, thirdPartyLicenses } from '../../scripts/build/packages.mjs';
 import { copyIn, nodeIn, updateCopy, withLauncherLock } from '../../src/cli/archive/installed-copy.ts';
 import { removeFiles } from '../../src/cli/archive/uninstall.ts';
+import { startSessionJob } from '../../src/provider/service/launchd.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const textOf = (...parts: string[]): string => readFileSync(path.join(...parts), 'utf8');
@@ -130,9 +131,35 @@ it("keeps the owner's files in a folder that HELIOTROPE_HOME names", async () =>
   expect(own.map((file) => textOf(disk, file))).toEqual(['own', 'own']);
 
   const usual = path.join(root, 'heliotrope');
-  for (const file of ['datasets/cached.jsonl', 'market.key']) write(path.join(usual, file), '');
+  for (const file of ['datasets/cached.jsonl', 'compiled-kernels/triton/a.so', 'market.key'])
+    write(path.join(usual, file), '');
   await updateCopy(source, usual, () => {});
   expect([await removeFiles(usual, { XDG_STATE_HOME: root }), readdirSync(usual)]).toEqual([[], ['market.key']]);
+});
+
+const readPlist = (input: string): unknown => {
+  const script = 'import json,plistlib,sys;print(json.dumps(plistlib.loads(sys.stdin.buffer.read())))';
+  return JSON.parse(execFileSync('python3', ['-c', script], { input, encoding: 'utf8' }));
+};
+
+it('the apps for macOS state the oldest version that runs them', () => {
+  const lists = Object.entries(launchersFor('macos', '1.0.0').files).filter(([name]) => name.endsWith('Info.plist'));
+  const minimum = { LSMinimumSystemVersion: '14.0' };
+  expect(lists.map(([, text]) => readPlist(text))).toMatchObject([minimum, minimum]);
+});
+
+it.each([0, 5])("the page replaces its earlier launchd job, and learns of launchctl's status %i", (status) => {
+  // A mock: `bootout` fails if no job is loaded.
+  write(path.join(root, 'launchctl'), `#!/bin/sh\necho "$@" >> "$LOG"\n[ $1 = bootout ] && exit 3\nexit ${status}\n`);
+  const page = { folder: root, command: ['/node', 'main.js'], environment: {}, stopTimeoutS: 90 };
+  expect(startSessionJob(page, { PATH: root, LOG: path.join(root, 'log') })).toBe(status === 0);
+  const [domain, file] = [`gui/${process.getuid!()}`, path.join(root, 'org.heliotrope.page.plist')];
+  expect(textOf(root, 'log')).toBe(`bootout ${domain}/org.heliotrope.page\nbootstrap ${domain} ${file}\n`);
+  expect(readPlist(textOf(file))).toMatchObject({
+    Label: 'org.heliotrope.page',
+    RunAtLoad: true,
+    ProgramArguments: ['/node', expect.any(String), expect.stringMatching(/supervisor-process/), root],
+  });
 });
 
 it('names a state folder in which it cannot write', async () => {

@@ -6,8 +6,10 @@ import { homedir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { commandFile, SUPERVISOR_FILES, supervisorCommand } from '../../provider/service/definition.ts';
+import { startSessionJob } from '../../provider/service/launchd.ts';
 import { stopSupervisors } from '../../provider/service/supervisor.ts';
 import { installedService, PROGRAM } from '../../provider/setup/install-service.ts';
+import { inheritedSettings } from '../../provider/setup/service-environment.ts';
 import { resumeService } from '../../provider/setup/suspend-service.ts';
 import { askPage, readPageAddress } from '../../provider-page/page-address.ts';
 import { LINK_MINUTES, signInLink } from '../../provider-page/serve-page.ts';
@@ -91,16 +93,22 @@ async function startPage(state: string): Promise<string> {
 /** The supervisor restarts the page after a crash, and lets an upgrade stop it gracefully on every system. */
 async function startInBackground(state: string): Promise<void> {
   const folder = backgroundIn(state);
+  const isMac = process.platform === 'darwin';
   const page = {
     folder,
     command: [...PROGRAM, 'provide', '--page', '--standby'],
-    environment: { NODE_COMPILE_CACHE: path.join(copyIn(state), 'compile-cache') },
+    environment: {
+      // A launchd job inherits no variables.
+      ...(isMac && { ...inheritedSettings(process.env), HELIOTROPE_HOME: state }),
+      NODE_COMPILE_CACHE: path.join(copyIn(state), 'compile-cache'),
+    },
     stopTimeoutS: STOP_TIMEOUT_S,
   };
   stopSupervisors(folder);
   makeFolder(folder);
   const { file, content, mode } = commandFile(page, path);
   writeFileAtomic(file, content, mode);
+  if (isMac && startSessionJob(page, process.env)) return;
   const [program, ...args] = supervisorCommand(page);
   const supervisor = spawn(program!, args, { cwd: homedir(), detached: true, stdio: 'ignore', windowsHide: true });
   supervisor.unref();

@@ -12,8 +12,8 @@ import { stateFolder } from '../../util/state-folder.ts';
 import { tell } from '../common/context.ts';
 import { backgroundIn, copyIn, isForeign, launcherLockIn, stopPrograms, withLauncherLock } from './installed-copy.ts';
 
-/** Folders of the state folder whose contents can be downloaded again. */
-const DOWNLOADS = ['bases', 'models', 'datasets', 'downloads', 'unpacked', 'pytorch'];
+/** Folders of the state folder whose contents can be downloaded or compiled again. */
+const DOWNLOADS = ['bases', 'models', 'datasets', 'downloads', 'unpacked', 'pytorch', 'compiled-kernels'];
 
 /** @returns its warnings, such as a step that needs an administrator */
 function heliotrope(args: readonly string[], env: NodeJS.ProcessEnv): string {

@@ -3,7 +3,9 @@
  * boot. Only root can install the daemon. Both start the supervisor, so neither file holds the link.
  * macOS may deny the agent access to the local network (`util/platform/local-network.ts`).
  */
+import { spawnSync } from 'node:child_process';
 import path from 'node:path';
+import { writeFileAtomic } from '../../util/files.ts';
 import { shellCommand } from '../../util/platform/shell.ts';
 import {
   commandFile,
@@ -12,17 +14,20 @@ import {
   type Service,
   type ServiceDefinition,
   SUPERVISOR_FILES,
+  type SupervisedCommand,
   supervisorCommand,
 } from './definition.ts';
 
 const AGENT = 'org.heliotrope.home';
 const DAEMON = 'org.heliotrope.home.boot';
+const SESSION_JOB = 'org.heliotrope.page';
+const LAUNCHCTL_TIMEOUT_MS = 30_000;
 
 const string = (text: string): string => `<string>${escapeXml(text)}</string>`;
 
 /** Every ProcessType but Interactive is throttled, and Background is confined to efficiency cores (launchd.plist(5)). */
-function propertyList(label: string, definition: ServiceDefinition): string {
-  const { folder, user, stopTimeoutS } = definition;
+function propertyList(label: string, definition: SupervisedCommand & { readonly user?: string }): string {
+  const { folder, user = '', stopTimeoutS } = definition;
   return `<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
 <plist version="1.0">
@@ -79,4 +84,22 @@ export function launchdService(definition: ServiceDefinition): Service {
     },
     logs: shellCommand(['tail', '-f', path.posix.join(folder, SUPERVISOR_FILES.log)], 'darwin'),
   };
+}
+
+/**
+ * Runs a supervisor as a launchd job until the user logs out. Its command file must exist. A child process of an app
+ * depends on that app's Local Network privilege (Apple's TN3179), even after the app has exited; a job has its own.
+ *
+ * @returns false if launchd refuses, as in a session without a desktop
+ */
+export function startSessionJob(definition: SupervisedCommand, env: NodeJS.ProcessEnv): boolean {
+  // Outside of ~/Library/LaunchAgents, the file is not loaded at the next login.
+  const file = path.join(definition.folder, `${SESSION_JOB}.plist`);
+  writeFileAtomic(file, propertyList(SESSION_JOB, definition), 0o600);
+  const domain = `gui/${process.getuid!()}`;
+  const launchctl = (...args: string[]): boolean =>
+    spawnSync('launchctl', args, { env, stdio: 'ignore', timeout: LAUNCHCTL_TIMEOUT_MS }).status === 0;
+  // An earlier job stays loaded after its supervisor has ended.
+  launchctl('bootout', `${domain}/${SESSION_JOB}`);
+  return launchctl('bootstrap', domain, file);
 }

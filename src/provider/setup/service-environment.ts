@@ -19,8 +19,14 @@ const PATHS = /^(HELIOTROPE_(CONFIG|STATE|KEY_FILE|CONTRACT|DATA|TRACE)|HF_HOME|
 /**
  * The variables that the service's island needs. The `env` keys of the site name those that hold its API keys.
  */
-export function serviceEnvironment(environment: NodeJS.ProcessEnv, site: Site): Readonly<Record<string, string>> {
-  const named = new Set(JSON.stringify(site).match(/(?<="env":")\w+/g));
+export const serviceEnvironment = (environment: NodeJS.ProcessEnv, site: Site): Readonly<Record<string, string>> =>
+  inheritedSettings(environment, new Set(JSON.stringify(site).match(/(?<="env":")\w+/g)));
+
+/** @param named further variables to keep */
+export function inheritedSettings(
+  environment: NodeJS.ProcessEnv,
+  named: ReadonlySet<string> = new Set(),
+): Readonly<Record<string, string>> {
   const isKept = (name: string): boolean =>
     /^\w+$/.test(name) && !EXCLUDED.test(name) && (named.has(name) || SETTINGS.some((each) => each.test(name)));
   return Object.fromEntries(

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import type { HttpBindings } from '@hono/node-server';
 import { getConnInfo } from '@hono/node-server/conninfo';
 import { OpenAPIHono } from '@hono/zod-openapi';
 import type { Context } from 'hono';
@@ -27,6 +28,7 @@ import type { ProviderHome } from './home.ts';
 import { pastedRequestSchema } from './joined-work.ts';
 import { meterKinds, meterTestSchema, testMeter } from './meter-form.ts';
 import { DEFAULT_PRICE_PER_HOUR } from './overview.ts';
+import { noteQuit } from './owner-choices.ts';
 import { payoutSchema, requestPayout } from './payout.ts';
 import { saveSite } from './save-site.ts';
 import { DEFAULT_MACHINE, formOf, revisionOf, type SetupResponse, siteFormSchema } from './site-form.ts';
@@ -40,6 +42,10 @@ export interface HomeApiOptions {
   readonly hosts: readonly string[];
   /** Makes a sign-in link for another device. Undefined if the page is on loopback only. */
   readonly networkLink: (() => string) | undefined;
+  /** Opens or closes the page to the local network, after which `hosts` and `networkLink` are read again. */
+  readonly setOnNetwork?: (isOn: boolean) => Promise<void>;
+  /** Ends the program. It is called once the response has been sent. */
+  readonly quit?: () => void;
   /** Default: a service for this home, with the page's default options. */
   readonly boot?: BootOptions;
   readonly pages: string;
@@ -61,6 +67,11 @@ function parsed<T extends z.ZodType>(schema: T, value: unknown): z.output<T> {
   throw new HelioError('HELIO-1006', `${field.join('.') || 'The request'}: ${message}.`, 'Correct it, and try again.');
 }
 
+export const isLoopback = (address = ''): boolean => /^(127\.|::1$|::ffff:127\.)/.test(address);
+
+/** Other devices connect without encryption, so their sign-in may have been overheard. */
+const isThisMachine = (c: Context): boolean => isLoopback(getConnInfo(c).remote.address);
+
 const bodyOf = async <T extends z.ZodType>(c: Context, schema: T): Promise<z.output<T>> =>
   parsed(schema, await c.req.json().catch(() => undefined));
 
@@ -75,7 +86,13 @@ export function homeApi(options: HomeApiOptions): Api {
     options.onFault(error);
     return problem(c, 500, "Internal error. Heliotrope's log has the details.");
   });
-  const guard = new Guard({ hosts: options.hosts, origins: [] }, () => performance.now());
+  const accepted = {
+    get hosts() {
+      return options.hosts;
+    },
+    origins: [],
+  };
+  const guard = new Guard(accepted, () => performance.now());
   const access = { grants: options.grants, folder: options.home.folder, secure: false, isPublic: false };
   app.use('*', guard.check);
   app.post('/v1/session', async (c) => {
@@ -99,14 +116,16 @@ export function homeApi(options: HomeApiOptions): Api {
   return app;
 }
 
-function addLiveRoutes(app: Api, { home, networkLink, boot }: HomeApiOptions): void {
+function addLiveRoutes(app: Api, options: HomeApiOptions): void {
+  const { home, boot, setOnNetwork, quit } = options;
   const state = (c: Context): Response => {
     markWatched(home.folder);
     const overview = home.overview();
     const body: HomeResponse = {
       overview,
       siteProblem: home.siteProblem,
-      isOnNetwork: networkLink !== undefined,
+      isOnNetwork: options.networkLink !== undefined,
+      isThisMachine: isThisMachine(c),
       startAtBoot: startAtBootOf(home.folder),
     };
     return c.json(body);
@@ -137,9 +156,7 @@ function addLiveRoutes(app: Api, { home, networkLink, boot }: HomeApiOptions): v
     return state(c);
   });
   app.post('/v1/home/payout', async (c) => {
-    // Other devices connect without encryption, so their sign-in may have been overheard.
-    if (!/^(127\.|::1$|::ffff:127\.)/.test(getConnInfo(c).remote.address ?? ''))
-      return problem(c, 403, 'A payout can be requested only on the machine that trains.');
+    if (!isThisMachine(c)) return problem(c, 403, 'A payout can be requested only on the machine that trains.');
     await requestPayout(await bodyOf(c, payoutSchema), home.folder, readSiteFile(home.siteFile).location.timeZone);
     return state(c);
   });
@@ -154,10 +171,24 @@ function addLiveRoutes(app: Api, { home, networkLink, boot }: HomeApiOptions): v
     return c.json({ warnings: setStartAtBoot(isOn, readSiteFile(home.siteFile), service) });
   });
   app.post('/v1/home/phone-link', (c) =>
-    networkLink === undefined
-      ? problem(c, 409, 'The page accepts only this machine.', { remedy: 'heliotrope provide --lan' })
-      : c.json({ link: networkLink() }),
+    options.networkLink === undefined
+      ? problem(c, 409, 'The page accepts only this machine.', { remedy: 'Allow phones on the Phone page.' })
+      : c.json({ link: options.networkLink() }),
   );
+  if (setOnNetwork !== undefined)
+    app.post('/v1/home/network', async (c) => {
+      if (!isThisMachine(c))
+        return problem(c, 403, 'Access for phones can be changed only on the machine that trains.');
+      await setOnNetwork((await bodyOf(c, z.strictObject({ isOn: z.boolean() }))).isOn);
+      return state(c);
+    });
+  if (quit !== undefined)
+    app.post('/v1/home/quit', (c) => {
+      if (!isThisMachine(c)) return problem(c, 403, 'Heliotrope can be quit only on the machine that trains.');
+      noteQuit(home.folder);
+      (c.env as HttpBindings).outgoing.once('close', quit);
+      return c.body(null, 204);
+    });
 }
 
 function addSetupRoutes(app: Api, { siteFile, folder }: ProviderHome): void {

@@ -168,6 +168,8 @@ export class ProviderHome {
       this.#hasResumed = true;
       this.#work.resume();
     }
+    // The surplus is recorded even while no browser shows the page.
+    if (wanted !== undefined) this.#observation?.observer?.now(wanted.policy);
     const observed = this.#observation?.site;
     if (wanted === observed || (wanted && observed && isSameEquipment(wanted, observed))) return;
     this.#switching ??= this.#observe(wanted).finally(() => {

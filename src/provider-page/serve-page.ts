@@ -1,7 +1,7 @@
 /** Serves the provider's page: on loopback, or also on the local network. */
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { hostname } from 'node:os';
 import path from 'node:path';
 import { getRequestListener } from '@hono/node-server';
@@ -10,8 +10,9 @@ import { hostsOf } from '../listener/addresses.ts';
 import { HelioError } from '../util/errors.ts';
 import { isLocked, lockFile } from '../util/file-lock.ts';
 import { makeFolder } from '../util/files.ts';
-import { homeApi } from './api.ts';
+import { homeApi, isLoopback } from './api.ts';
 import { type HomeOptions, ProviderHome } from './home.ts';
+import { saveOwnerChoices } from './owner-choices.ts';
 import { type PageAddress, writePageAddress } from './page-address.ts';
 
 export interface PageOptions extends HomeOptions {
@@ -20,6 +21,8 @@ export interface PageOptions extends HomeOptions {
   readonly isOnNetwork: boolean;
   /** The folder of the built web app. */
   readonly pages: string;
+  /** Called when the owner presses Quit. */
+  readonly onQuit?: () => void;
 }
 
 const DEFAULT_PORT = 7430;
@@ -41,7 +44,8 @@ export function signInLink(folder: string, port: number, from: 'this-machine' | 
 export async function servePage(
   options: PageOptions,
 ): Promise<{ readonly address: PageAddress; close(): Promise<void> } | undefined> {
-  const { folder, isOnNetwork, pages, say } = options;
+  const { folder, pages, say } = options;
+  let { isOnNetwork } = options;
   makeFolder(folder);
   let unlock: () => void;
   try {
@@ -62,11 +66,34 @@ export async function servePage(
   const { secret: token, grant } = grants.make({ ...OWNER, kind: 'token', name: 'heliotrope status', forS: TOKEN_S });
   const home = new ProviderHome(options);
   const name = hostname().toLowerCase();
+  const remote = new Set<Socket>();
+  server.on('connection', (socket) => {
+    if (!isLoopback(socket.remoteAddress)) remote.add(socket.once('close', () => remote.delete(socket)));
+  });
+  let switched = Promise.resolve();
+  /** Listens again on the same port, so that the owner's open page keeps working. */
+  async function switchNetwork(isOn: boolean): Promise<void> {
+    if (isOn !== isOnNetwork && server.listening) {
+      server.close();
+      try {
+        await listen(server, { port, isOnNetwork: isOn });
+      } catch (error) {
+        await listen(server, { port, isOnNetwork });
+        throw error;
+      }
+      isOnNetwork = isOn;
+      if (!isOn) for (const socket of remote) socket.destroy();
+      writePageAddress(folder, { port, token, isOnNetwork });
+    }
+    saveOwnerChoices(folder, { isOnNetwork });
+  }
   const app = homeApi({
     home,
     grants,
     pages,
-    hosts: isOnNetwork ? [name, `${name}.local`] : [],
+    get hosts() {
+      return isOnNetwork ? [name, `${name}.local`] : [];
+    },
     boot: {
       folder,
       siteFile: home.siteFile,
@@ -77,7 +104,14 @@ export async function servePage(
         ...(options.port ? ['--port', String(port)] : []),
       ],
     },
-    networkLink: isOnNetwork ? () => signInLink(folder, port, 'network') : undefined,
+    get networkLink() {
+      return isOnNetwork ? () => signInLink(folder, port, 'network') : undefined;
+    },
+    setOnNetwork(isOn) {
+      switched = switched.catch(() => {}).then(() => switchNetwork(isOn));
+      return switched;
+    },
+    ...(options.onQuit && { quit: options.onQuit }),
     onFault: (error) => say(error instanceof Error ? String(error.stack) : String(error)),
   });
   server.on('request', getRequestListener(app.fetch, { overrideGlobalObjects: false }));
@@ -86,6 +120,7 @@ export async function servePage(
   return {
     address,
     async close() {
+      await switched.catch(() => {});
       server.close();
       server.closeAllConnections();
       writePageAddress(folder, undefined);

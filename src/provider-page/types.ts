@@ -92,6 +92,8 @@ export interface HomeResponse {
   readonly siteProblem: string | null;
   /** Whether other devices on the local network can open the page. */
   readonly isOnNetwork: boolean;
+  /** Whether this request came from the machine itself, which alone may quit or change `isOnNetwork`. */
+  readonly isThisMachine?: boolean;
   readonly startAtBoot: StartAtBoot;
 }
 

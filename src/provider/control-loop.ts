@@ -35,6 +35,7 @@ import { MachineWatch } from './inputs/machine-watch.ts';
 import { readOverride } from './inputs/manual-override.ts';
 import { MeasuredSite } from './inputs/measured-site.ts';
 import { openSignalServer } from './inputs/signal-server.ts';
+import { withLastingSurplus } from './lasting-surplus.ts';
 import { activityOf } from './overview/activity.ts';
 import { MergedWork } from './overview/daily-counts.ts';
 import { type IslandActivity, isWatched, type PowerFlow, powerFlowOf } from './overview/live.ts';
@@ -183,7 +184,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     policy: site.policy,
     timeZone: site.location.timeZone,
     nowMs: Date.now,
-    memory: readMemory(folder, options.say),
+    memory: withLastingSurplus(readMemory(folder, options.say), folder, Date.now()),
     cap,
     onDecision: (span) => {
       const now = island?.();

@@ -9,10 +9,14 @@ import { sunOf } from './control-loop.ts';
 import { watchGrid } from './inputs/grid-data.ts';
 import { readOverride } from './inputs/manual-override.ts';
 import { MeasuredSite } from './inputs/measured-site.ts';
+import { surplusRecorder } from './lasting-surplus.ts';
 import { type PowerFlow, powerFlowOf } from './overview/live.ts';
 
 export interface SiteObserver {
-  /** The power flows, and what the policy would decide. User activity and external limits are left out. */
+  /**
+   * The power flows, and what the policy would decide. User activity and external limits are left out.
+   * Each call also records whether the surplus is enough to start, for the next island.
+   */
   now(policy: Policy): { readonly flow: PowerFlow; readonly standing: ExplainedStatus };
   close(): Promise<void>;
 }
@@ -36,14 +40,17 @@ export async function observeSite(site: Site, folder: string, say: (sentence: st
     override: () => readOverride(folder),
     dataThisMonthBytes: () => 0,
   });
+  const recordSurplus = surplusRecorder(folder);
   return {
     now(policy) {
       const nowMs = Date.now();
       const now = view.now(nowMs, site.machine.idleW);
       const { timeZone } = site.location;
+      const { standing } = decide(now, view.forecast(nowMs), { policy, timeZone }, newMemory(nowMs), nowMs);
+      recordSurplus(standing.reason === 'starts-soon', nowMs);
       return {
         flow: powerFlowOf(now, false, (quantity) => meters.value(quantity)?.origin.quality === 'measured'),
-        standing: decide(now, view.forecast(nowMs), { policy, timeZone }, newMemory(nowMs), nowMs).standing,
+        standing,
       };
     },
     async close() {

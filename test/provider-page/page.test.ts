@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { createServer, request } from 'node:http';
+import { Agent, createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
+import { networkInterfaces, tmpdir } from 'node:os';
 import path from 'node:path';
 import { getRequestListener } from '@hono/node-server';
 import { expect, it, onTestFinished, vi } from 'vitest';
@@ -10,12 +10,14 @@ import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
+import { withLastingSurplus } from '../../src/provider/lasting-surplus.ts';
 import { activityOf } from '../../src/provider/overview/activity.ts';
 import { copyMarketAccount, readMarketAccount } from '../../src/provider/overview/market-account.ts';
 import { saveRunRecord } from '../../src/provider/run-state/run-history.ts';
 import { findTown, suggestTowns } from '../../src/provider/setup/towns.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { checkedRequest } from '../../src/provider-page/joined-work.ts';
+import { readOwnerChoices } from '../../src/provider-page/owner-choices.ts';
 import { servePage, signInLink } from '../../src/provider-page/serve-page.ts';
 import { DEFAULT_MACHINE, type SetupResponse, type SiteForm } from '../../src/provider-page/site-form.ts';
 import type { HomeResponse } from '../../src/provider-page/types.ts';
@@ -49,6 +51,7 @@ async function opened(site?: string) {
     islandArguments: [],
     environment: { HOME: folder },
     say() {},
+    onQuit: vi.fn(),
   };
   const page = (await servePage(options))!;
   onTestFinished(async () => {
@@ -87,6 +90,8 @@ it('needs a sign-in for every route, and a link works once', async () => {
     'meters/test',
     'payout',
     'start-at-boot',
+    'network',
+    'quit',
   ])
     expect((await ask(`/home/${at}`, {}, {})).status, at).toBe(401);
   const code = signInLink(folder, port, 'this-machine').split('#open=')[1];
@@ -118,6 +123,48 @@ it('checks Origin and Host, bounds its input, and runs once per home', async () 
     expect((await ask(`/home/${at}`, body)).status, at).toBe(400);
   expect(readFileSync(file, 'utf8')).toBe(SITE);
   expect(await servePage(options)).toBeUndefined();
+});
+
+/** A request to this address does not come from loopback, so it stands for a phone's. */
+const OWN_ADDRESS = Object.values(networkInterfaces())
+  .flat()
+  .find((each) => each?.family === 'IPv4' && !each.internal)?.address;
+
+it.skipIf(OWN_ADDRESS === undefined)('lets only the machine itself allow phones and quit', async () => {
+  const { ask, home, port, token, folder, options } = await opened(SITE);
+  const agent = new Agent({ keepAlive: true });
+  onTestFinished(() => agent.destroy());
+  const fromPhone = (at: string, body: object) =>
+    new Promise((resolve) => {
+      const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
+      request({ host: OWN_ADDRESS, port, path: `/v1/home/${at}`, method: 'POST', headers, agent }, (response) =>
+        response.resume().on('end', () => resolve(response.statusCode)),
+      )
+        .on('error', () => resolve('no connection'))
+        .end(JSON.stringify(body));
+    });
+  expect(await fromPhone('resume', {})).toBe('no connection');
+
+  await ask('/home/network', { isOn: true });
+  expect([await home(), readOwnerChoices(folder)]).toMatchObject([{ isOnNetwork: true }, { isOnNetwork: true }]);
+  expect(await fromPhone('resume', {})).toBe(200);
+  expect([await fromPhone('network', { isOn: false }), await fromPhone('quit', {})]).toEqual([403, 403]);
+  const otherSite = { authorization: `Bearer ${token}`, origin: 'http://other.test' };
+  expect((await ask('/home/quit', {}, otherSite)).status).toBe(403);
+  expect(options.onQuit).not.toHaveBeenCalled();
+
+  await ask('/home/network', { isOn: false });
+  expect(await fromPhone('resume', {})).toBe('no connection');
+  expect((await ask('/home/quit', {})).status).toBe(204);
+  await expect.poll(() => options.onQuit).toHaveBeenCalledOnce();
+});
+
+it('records a surplus for the next island while no browser is open', async () => {
+  const meter = await httpDevice(() => ({ body: { grid: { power: -2_000 }, pvPower: 2_500, homePower: 500 } }));
+  onTestFinished(() => meter.stop());
+  const [host, port] = meter.host.split(':');
+  const { folder } = await opened(`${SITE}meters: [{ template: evcc, host: ${host}, port: ${port} }]\n`);
+  await expect.poll(() => withLastingSurplus(undefined, folder, Date.now()).timerSinceMs).not.toBeNull();
 });
 
 it.each(['\n', '\r\n'])('keeps comments and other keys when it saves (line end %j)', async (lineEnd) => {

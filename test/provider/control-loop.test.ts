@@ -4,6 +4,7 @@ import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { type OpenSite, openSite } from '../../src/provider/control-loop.ts';
+import { surplusRecorder } from '../../src/provider/lasting-surplus.ts';
 import { httpDevice } from '../services/http-device.ts';
 
 const cleanUp: (() => unknown)[] = [];
@@ -68,6 +69,24 @@ describe('saved policy state', () => {
 });
 
 describe('a site with evcc', () => {
+  it.each([
+    { surplus: 'has lasted 80 s', seen: [80, 40, 0], endedS: null, reason: 'at-work' },
+    { surplus: 'has just begun', seen: [0], endedS: null, reason: 'starts-soon' },
+    { surplus: 'was interrupted', seen: [80, 40, 0], endedS: 40, reason: 'starts-soon' },
+    { surplus: 'was last seen an hour ago', seen: [3_680, 3_640, 3_600], endedS: null, reason: 'starts-soon' },
+    { surplus: 'was seen before and after standby', seen: [3_600, 0], endedS: null, reason: 'starts-soon' },
+  ])('opens as $reason if the surplus $surplus', async ({ seen, endedS, reason }) => {
+    const evcc = await httpDevice(() => ({ body: { grid: { power: -2_000 }, pvPower: 2_500, homePower: 500 } }));
+    cleanUp.push(() => evcc.stop());
+    const [folder, [host, port]] = [scratch(), evcc.host.split(':')];
+    const record = surplusRecorder(folder);
+    for (const agoS of seen) record(agoS !== endedS, Date.now() - 1000 * agoS);
+    const yaml = `location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\nmeters: [{ template: evcc, host: ${host}, port: ${port} }]\npolicy: { mode: sun, startDelayS: 60 }\n`;
+    const site = await openSite({ site: parseSite(yaml, 'site.yaml'), folder, say() {} });
+    cleanUp.push(() => site.close());
+    expect(site.governor.decision.standing.reason).toBe(reason);
+  });
+
   it('reads its meters from evcc, and trains on the surplus left after vehicle charging', async () => {
     const car = {
       title: 'Garage',

@@ -48,7 +48,7 @@ export async function startProvider(
 export async function openHomePage(link: string) {
   const browser = await launchChromium();
   onTestFinished(() => browser.close());
-  const page = await browser.newPage({ reducedMotion: 'reduce' });
+  const page = await (await browser.newContext({ reducedMotion: 'reduce' })).newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   const errors: string[] = [];
   page.on('pageerror', (error) => errors.push(String(error)));

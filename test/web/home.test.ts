@@ -125,7 +125,10 @@ it.skipIf(findChromium() === undefined)(
     await sees(/^Training until about \d\d:\d\d$|^Training$/);
     await page.locator('[data-figure="Merged work today"]', { hasText: /^[1-9]/ }).waitFor();
     await page.locator('[data-figure="Energy this month"]', { hasText: /[1-9].*Wh/ }).waitFor();
-    expect(await page.textContent('[data-figure="Grid share"]')).toMatch(/% expected today, [\d.]+ % in the last four/);
+    expect(await page.textContent('[data-figure="Grid share"]')).toMatch(
+      /^In the last four weeks, you bought [\d.]+ %/,
+    );
+    expect((await page.textContent('main'))!.match(/from the grid/g)).toHaveLength(1);
     expect(await page.textContent('[data-figure=Purpose]')).toBe('Training a language model');
     await page.getByText(/^Step [1-9][\d,]* of 1,000,000$/).waitFor();
     if (SCREENSHOTS !== undefined) await check(page, 'training');
@@ -153,9 +156,25 @@ it.skipIf(findChromium() === undefined)(
     expect(await page.getByLabel('Invitation').inputValue()).toBe('');
     if (SCREENSHOTS !== undefined) await check(page, 'history');
 
-    provider.child.kill('SIGINT');
-    expect((await provider.done).status).toBe(0);
-    await sees('Not connected');
+    await press('Phone');
+    await page.getByRole('switch', { name: 'Allow phones' }).check();
+    await page.getByText(/^http:.*#open=/).waitFor();
+    await check(page, 'phone');
+    await page.getByRole('switch', { name: 'Allow phones' }).uncheck();
+    await page.getByText('Only this machine can open the page now.').waitFor();
+
+    // A service that waits to take over the page must not undo Quit.
+    const service = start(['provide', '--page', '--standby'], folder);
+    onTestFinished(() => void service.child.kill('SIGKILL'));
+    await service.said(/waiting/);
+    const other = await page.context().newPage();
+    await other.goto(page.url());
+    await other.getByRole('heading', { name: 'No run joined' }).waitFor();
+    await press('Quit');
+    await page.getByRole('dialog').getByRole('button', { name: 'Quit' }).click();
+    await sees('Heliotrope has quit');
+    expect([(await provider.done).status, (await service.done).status]).toEqual([0, 0]);
+    await other.getByRole('heading', { name: 'Not connected' }).waitFor();
     expect(errors).toEqual([]);
   },
 );

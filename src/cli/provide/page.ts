@@ -1,12 +1,17 @@
 /** `heliotrope provide` without answers: serves the provider's page until it is stopped. */
 
+import { rmSync } from 'node:fs';
+import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import { type EngineOptions, engineArguments } from '../../engine-choice/options.ts';
+import { SUPERVISOR_FILES } from '../../provider/service/definition.ts';
+import { readOwnerChoices } from '../../provider-page/owner-choices.ts';
 import { readPageAddress } from '../../provider-page/page-address.ts';
 import { LINK_MINUTES, servePage, signInLink } from '../../provider-page/serve-page.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
+import { backgroundIn } from '../archive/installed-copy.ts';
 import { type CommandContext, print, printJson, stopSignalFor, tell, untilAborted } from '../common/context.ts';
 
 export interface PageFlags extends EngineOptions {
@@ -23,11 +28,11 @@ const STANDBY_MS = 3_000;
 
 /** If the page is already running, prints new sign-in links for it and returns. */
 export async function providePage(folder: string, flags: PageFlags, context: CommandContext): Promise<number> {
-  const signal = stopSignalFor(flags);
+  const quit = new AbortController();
+  const signal = AbortSignal.any([stopSignalFor(flags), quit.signal]);
   const options = {
     folder,
     port: flags.port,
-    isOnNetwork: flags.lan === true,
     pages: pagesFolder(PACKAGE_FOLDER),
     islandArguments: [
       ...engineArguments({ ...flags, yes: false }),
@@ -35,11 +40,25 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
     ],
     environment: context.environment,
     say: tell,
+    onQuit() {
+      quit.abort();
+      // The supervisor of a downloaded copy exits when its command file is gone.
+      rmSync(path.join(backgroundIn(path.dirname(folder)), SUPERVISOR_FILES.command), { force: true });
+    },
   };
-  let page = await servePage(options);
+  const serve = (): ReturnType<typeof servePage> => {
+    // The page's switch is newer than a service's --lan, but older than one that was just typed.
+    const chosen = flags.lan === true && flags.standby !== true ? true : readOwnerChoices(folder).isOnNetwork;
+    return servePage({ ...options, isOnNetwork: chosen ?? flags.lan === true });
+  };
+  const { quitId } = readOwnerChoices(folder);
+  let page = await serve();
   if (flags.standby === true) {
-    while (page === undefined && (await wait(STANDBY_MS, true, { signal }).catch(() => false)))
-      page = await servePage(options);
+    if (page === undefined) tell('waiting to take over the page from another process');
+    while (page === undefined && (await wait(STANDBY_MS, true, { signal }).catch(() => false))) {
+      if (readOwnerChoices(folder).quitId !== quitId) return 0;
+      page = await serve();
+    }
     await untilAborted(signal);
     await page?.close();
     return 0;
@@ -49,7 +68,7 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
     throw new HelioError(
       'HELIO-1006',
       `Another \`heliotrope provide\` serves the page${address === undefined ? ', and is starting or stopping' : ' for this machine only'}.`,
-      'Stop it with Ctrl-C, and run this command again.',
+      address === undefined ? 'Run this command again in a moment.' : 'Allow phones on its Phone page.',
     );
   const link = signInLink(folder, address.port, 'this-machine');
   const phoneLink = address.isOnNetwork ? signInLink(folder, address.port, 'network') : null;

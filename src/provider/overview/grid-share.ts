@@ -1,4 +1,4 @@
-/** The share of training energy that comes from the grid. The provider's page and the terminal use the same words. */
+/** The share of training energy that comes from the grid. It is worded here for the provider's page and the terminal. */
 import type { Range } from '../../energy/site/grid-estimate.ts';
 import { percent } from '../../util/format.ts';
 
@@ -50,6 +50,28 @@ export function shareText(share: Share): string {
 export function gridShareText({ expected, past }: Pick<GridShare, 'expected' | 'past'>): string {
   const before = `${shareText(past)} in the last four weeks`;
   return expected === undefined ? before : `${shareText(expected)} expected today, ${before}`;
+}
+
+/** One sentence for a homeowner: the last four weeks, or today's forecast before any training. */
+export function gridShareForOwner({
+  expected = null,
+  past,
+}: Pick<GridShare, 'expected' | 'past'>): { readonly sentence: string; readonly note?: string } | undefined {
+  const share = past ?? expected;
+  if (share === null) return undefined;
+  const whole = (value: number): number => Math.round(100 * value);
+  const amount = typeof share === 'number' ? percent(share) : `roughly ${whole(share.mid)} %`;
+  const sentence =
+    past === null
+      ? `Today, expect to buy ${amount} of the electricity for training from the grid.`
+      : `In the last four weeks, you bought ${amount} of the electricity for training from the grid.`;
+  if (typeof share === 'number') return { sentence };
+  const [low, high] = [whole(share.low), whole(share.high)];
+  const range = low === high ? '' : `, so the true figure may be anywhere from ${low} to ${high} %`;
+  return {
+    sentence,
+    note: `Without a meter, clouds and appliances go unnoticed${range}. A meter keeps training on solar power.`,
+  };
 }
 
 export const isEstimate = (share: Share | undefined): boolean => typeof share === 'object' && share !== null;

@@ -1,5 +1,4 @@
 <script lang="ts">
-  import { shareText } from '../../../src/provider/overview/grid-share.ts';
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { watthours } from '../../../src/util/format.ts';
   import { hours, power } from './units.ts';
@@ -40,7 +39,7 @@
     <p>
       {#if forecast.whyNot === null}
         <strong>{hours(forecast.trainedHours)} of training</strong> within {times}, using
-        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}, {shareText(forecast.gridShare ?? 0)} of it from the grid.
+        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}.
       {:else}
         <strong>No training expected:</strong> {forecast.whyNot}.
       {/if}

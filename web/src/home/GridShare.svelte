@@ -1,11 +1,14 @@
 <script lang="ts">
-  import { ESTIMATE_NOTE, type GridShare, gridShareText, isEstimate } from '../../../src/provider/overview/grid-share.ts';
+  import { type GridShare, gridShareForOwner } from '../../../src/provider/overview/grid-share.ts';
 
-  /** The expected and the past share of training energy from the grid. */
+  /** The page's only statement of how much training energy comes from the grid. */
   const { share }: { share: GridShare } = $props();
+  const text = $derived(gridShareForOwner(share));
 </script>
 
-<div>
-  <p data-figure="Grid share">Share of training energy from the grid: {gridShareText(share)}.</p>
-  {#if isEstimate(share.expected) || isEstimate(share.past)}<p class="muted small">{ESTIMATE_NOTE}</p>{/if}
-</div>
+{#if text !== undefined}
+  <div>
+    <p data-figure="Grid share">{text.sentence}</p>
+    {#if text.note !== undefined}<p class="muted small">{text.note}</p>{/if}
+  </div>
+{/if}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { isEstimate, shareText } from '../../../src/provider/overview/grid-share.ts';
+  import { isEstimate } from '../../../src/provider/overview/grid-share.ts';
   import type { DayTotals } from '../../../src/provider/overview/totals.ts';
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { count, watthours } from '../../../src/util/format.ts';
@@ -45,7 +45,7 @@
         <span><i style:background={color}></i>{name}</span>
       {/each}
       <span>Up to {watthours(maxWh)} a day</span>
-      {#if isEstimate(overview.gridShare.past)}<span>Sources are estimated: {shareText(overview.gridShare.past)} came from the grid.{overview.month.certainty === 'lower-bound' ? ' Some bars omit the forecast’s error.' : ''}</span>{/if}
+      {#if isEstimate(overview.gridShare.past)}<span>Sources are estimated.{overview.month.certainty === 'lower-bound' ? ' Some bars omit the forecast’s error.' : ''}</span>{/if}
     </p>
   {/if}
   {#if history.length === 0}

@@ -5,6 +5,7 @@
   import Message from '../design/Message.svelte';
   import { home } from './home.svelte.ts';
   import Live from './Live.svelte';
+  import Quit from './Quit.svelte';
   import Refusal from './Refusal.svelte';
 
   /** The provider's page: the setup of a new home, its settings, and the live screen. */
@@ -35,20 +36,24 @@
     <Logo />
     <span class="name">Heliotrope</span>
   </span>
-  {#if overview !== null && !isSignedOut}
+  {#if overview !== null && !isSignedOut && !home.hasQuit}
     <nav aria-label="Pages">
       {#each [['live', 'Live'], ['setup', 'Settings'], ['phone', 'Phone']] as const as [name, label] (name)}
         <button type="button" aria-current={view === name ? 'page' : undefined} onclick={() => show(name)}>{label}</button>
       {/each}
     </nav>
   {/if}
+  {#if home.response?.isThisMachine && home.problem === undefined && !home.hasQuit}<Quit />{/if}
   <button type="button" class="quiet" onclick={() => theme.toggle()} aria-label="Switch to {theme.shown === 'dark' ? 'light' : 'dark'} theme">
     <Icon name="dark" />
   </button>
 </header>
 
 <main tabindex="-1" bind:this={main}>
-  {#if isSignedOut}
+  {#if home.hasQuit}
+    <h1>Heliotrope has quit</h1>
+    <p>You can close this tab. To start again, double-click “Open Heliotrope”, or run <code>heliotrope provide</code>.</p>
+  {:else if isSignedOut}
     <h1>Sign in with a link</h1>
     <p><Message text={`${home.problem?.detail} ${home.problem?.remedy}`} /></p>
   {:else}
@@ -116,7 +121,16 @@
   nav button[aria-current] {
     box-shadow: inset 0 -2px var(--training);
   }
-  @media (max-width: 23rem) {
+  header > :global(.button) {
+    flex: none;
+    min-height: 2.25rem;
+    padding: 0 var(--s3);
+  }
+  @media (max-width: 32rem) {
+    header,
+    nav {
+      gap: var(--s3);
+    }
     .name {
       display: none;
     }

@@ -1,14 +1,20 @@
 <script lang="ts">
-  import { postJson, send } from '../data/api.ts';
+  import { type Problem, postJson, send } from '../data/api.ts';
   import Command from '../design/Command.svelte';
   import QrCode from '../design/QrCode.svelte';
   import { home, problemOf } from './home.svelte.ts';
   import Refusal from './Refusal.svelte';
 
   /** A sign-in link for another device on the local network, as a QR code. */
-  const isOnNetwork = home.response?.isOnNetwork === true;
+  const isOnNetwork = $derived(home.response?.isOnNetwork === true);
   const newLink = () => postJson<{ link: string }>('/v1/home/phone-link', {});
-  let request = $state.raw(isOnNetwork ? newLink() : undefined);
+  let request = $derived(isOnNetwork ? newLink() : undefined);
+  let problem = $state<Problem>();
+
+  async function allow(box: HTMLInputElement) {
+    problem = await home.send('network', { isOn: box.checked });
+    box.checked = isOnNetwork;
+  }
 
   async function signOut() {
     await send('/v1/sign-out', {}).catch(problemOf);
@@ -18,9 +24,15 @@
 
 <section class="card">
   <h1>Open this page on your phone</h1>
+  {#if home.response?.isThisMachine}
+    <label class="check">
+      <input type="checkbox" role="switch" checked={isOnNetwork} onchange={({ currentTarget }) => allow(currentTarget)} />
+      Allow phones in my home network
+    </label>
+    <Refusal {problem} />
+  {/if}
   {#if request === undefined}
-    <p>Only this machine can open the page now. To allow devices in your home network, stop Heliotrope and start it with:</p>
-    <Command text="heliotrope provide --lan" />
+    <p class="muted">Only this machine can open the page now. A phone signs in with a code that appears here. If your firewall asks, allow private networks.</p>
   {:else}
     {#await request then { link }}
       <QrCode {link} width="15rem" />

@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { qualified, shareText } from '../../../src/provider/overview/grid-share.ts';
+  import { qualified } from '../../../src/provider/overview/grid-share.ts';
   import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
   import { count, watthours } from '../../../src/util/format.ts';
   import { gramsCO2e } from '../charts/curves.ts';
@@ -11,10 +11,7 @@
   const { today, month, feedIn } = $derived(overview);
   const totalWh = ({ energyWh: wh }: PeriodTotals): number => wh.pv + wh.battery + wh.grid + wh.unallocated;
 
-  function energy(period: PeriodTotals): readonly [string, string] {
-    const share = overview.gridShare[period === today ? 'today' : 'month'];
-    return [`${period.isMeasured ? '' : '≈ '}${watthours(totalWh(period))}`, share === null ? '' : `${shareText(share)} from the grid`];
-  }
+  const energy = (period: PeriodTotals): readonly [string, string] => [`${period.isMeasured ? '' : '≈ '}${watthours(totalWh(period))}`, ''];
   const cost = ({ gridCost }: PeriodTotals): string =>
     Object.entries(gridCost).map(([currency, amount]) => `${amount.toFixed(2)} ${currency}`).join(' + ') || '0';
   const asleep = ({ sleep }: PeriodTotals): readonly [string, string] => [`${sleep.hours.toFixed(1)} h`, `≈ ${watthours(sleep.energyWh)} instead of ${watthours(sleep.idleWh)}`];

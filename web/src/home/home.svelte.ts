@@ -1,5 +1,5 @@
 import type { HomeResponse } from '../../../src/provider-page/types.ts';
-import { ApiError, get, type Problem, postJson } from '../data/api.ts';
+import { ApiError, get, type Problem, postJson, send } from '../data/api.ts';
 
 const POLL_MS = 2_000;
 
@@ -20,6 +20,7 @@ class HomeState {
   response = $state.raw<HomeResponse>();
   /** Why the last poll failed. `response` is then out of date. */
   problem = $state.raw<Problem>();
+  hasQuit = $state(false);
   /** Counts commands, so that a poll which began before one cannot undo its result. */
   #commands = 0;
 
@@ -28,6 +29,7 @@ class HomeState {
     let timer: ReturnType<typeof setTimeout>;
     const poll = async (): Promise<void> => {
       if (!document.hidden || this.response === undefined) await this.refresh();
+      if (this.hasQuit) return;
       // Repeating an invalid cookie would get this address rate-limited.
       if (this.problem?.status !== 401) timer = setTimeout(poll, POLL_MS);
     };
@@ -46,9 +48,15 @@ class HomeState {
     }
   }
 
+  /** @throws ApiError if it is refused */
+  async quit(): Promise<void> {
+    await send('/v1/home/quit', {});
+    this.hasQuit = true;
+  }
+
   /** @returns why the command was refused, if it was */
   async send(
-    command: 'mode' | 'pause' | 'resume' | 'join' | 'leave' | 'payout',
+    command: 'mode' | 'pause' | 'resume' | 'join' | 'leave' | 'payout' | 'network',
     body: object = {},
   ): Promise<Problem | undefined> {
     try {

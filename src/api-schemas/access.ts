@@ -79,6 +79,8 @@ export const offerSchema = z.object({
     .object({
       /** The island's share of all trained tokens, when the run was at `runStep`. */
       share: z.number(),
+      /** The island's share of the tokens that are in the model. */
+      mergedShare: z.number().optional(),
       runStep: count,
       validationLoss: z.number().nullable(),
       /** The last forty validation losses. */

@@ -28,8 +28,10 @@ export const islandSchema = z.object({
   step: count,
   tokens: count,
   tokensPerS: known,
-  /** The island's share of all merged tokens. */
+  /** The island's share of all computed tokens, including those that were never merged. */
   share: amount,
+  /** The island's work that is in the model, and its share of the model's tokens. Absent where that is not known. */
+  merged: z.object({ steps: count, tokens: count, share: amount }).optional(),
   sentBytes: amount,
   receivedBytes: amount,
   /** Measured bandwidth and latency, while the island is connected. */

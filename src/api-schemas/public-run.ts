@@ -4,6 +4,7 @@ import { emissionsMethodSchema } from './emissions.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { RUN_STATES } from './runs.ts';
 import { simulationSchema } from './simulation-label.ts';
+import { progressSchema } from './work.ts';
 
 /**
  * GET /v1/public/{run}: all that a visitor without a token learns about a run. This is an allow-list: a field is either
@@ -22,6 +23,7 @@ export const publicRunSchema = z.object({
   runStep: count,
   /** Null without a fixed number of steps. */
   steps: known,
+  progress: progressSchema.optional(),
   /** Merged, and not undone by a rollback. Null if the host does not count them. */
   tokens: known,
   /** The share of the run that is done, by the stop condition that is nearest. Null if it is unknown. */

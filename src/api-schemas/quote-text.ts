@@ -38,10 +38,20 @@ export const quotedVerification = (whyNot: string | null | undefined): Verificat
   reason: whyNot ?? null,
 });
 
-export const verificationText = ({ reason }: Verification): string =>
-  reason === null
-    ? 'Work is verified by recomputing a random sample. Machines with a version before 0.4.0 may train unverified.'
-    : `Work is not verified: ${reason.replace(/\.?$/, '.')}`;
+/** Begins the reason if the model can be verified, but the server lacks a package. It still runs the checks that it can. */
+export const CHECKS_NEED = 'some or all checks of this model need';
+
+export const verificationTitle = ({ reason }: Verification): string =>
+  `The machines' work ${reason === null ? 'is checked' : reason.startsWith(CHECKS_NEED) ? 'is checked only where the server can' : 'is not checked'}`;
+
+export function verificationText({ reason }: Verification): string {
+  if (reason === null)
+    return 'Work is verified by recomputing a random sample. Machines with a version before 0.4.0 may train unverified.';
+  const why = reason.replace(/\.?$/, '.');
+  return reason.startsWith(CHECKS_NEED)
+    ? `Work may go unverified: ${why} The end of the job and its payments still wait for the checks that can run.`
+    : `Work is not verified: ${why}`;
+}
 
 export type WaitsFor = NonNullable<JobQuote['waitsFor']>;
 

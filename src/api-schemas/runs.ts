@@ -6,7 +6,7 @@ import { reportedEmissionsSchema } from './emissions.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
 import { taskScoreSchema } from './task-scores.ts';
-import { workSchema } from './work.ts';
+import { progressSchema, workSchema } from './work.ts';
 
 /**
  * `gathering`, `measuring`, `training`, `paused` and `concluding` are the coordinator's phases. A `suspended` run was
@@ -41,6 +41,8 @@ export const runLineSchema = z.object({
   /** `runStep` plus what the round in progress, or one that a checkpoint holds, would add to it. */
   trainedStep: count.optional(),
   steps: count,
+  /** The progress to show, and the tokens in those steps. `runStep` and `steps` count per planned island. */
+  progress: progressSchema.extend({ tokens: count }).optional(),
   unit,
   islands: z.object({ training: count, away: count, joining: count, gone: count }),
   validationLoss: known,

@@ -1,4 +1,5 @@
 import { count, integer } from '../util/format.ts';
+import { progressOf } from './progress.ts';
 import type { Work } from './work.ts';
 
 /** The words for a run's merged work, which the summary, the model card, the command line and the app share. */
@@ -22,9 +23,9 @@ export function workText(work: Work, part: Pick<Work, 'steps' | 'tokens' | 'epoc
   return `${passes}${integer(part.tokens)} ${work.unit} in ${count(part.steps, 'step')}`;
 }
 
-/** A run's last step, which is labelled if it differs from the steps of all islands together. */
+/** The merged steps of an ended run, over all islands. */
 export const runStepsText = ({ steps, work }: { readonly steps: number; readonly work?: Work | undefined }): string =>
-  `${count(steps, 'step')}${work !== undefined && work.steps !== steps ? ' per planned island' : ''}`;
+  count(progressOf({ runStep: steps, steps, work }).steps, 'step');
 
 /** Null if no record was skipped or repeated, or if the host cannot count the data. */
 export function coverageText({ coverage }: Work): string | null {

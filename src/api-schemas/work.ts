@@ -32,3 +32,11 @@ export const workSchema = z.object({
   islands: z.array(z.object({ island: z.string(), ...merged })).max(MAX_LISTED_ISLANDS),
 });
 export type Work = z.output<typeof workSchema>;
+
+/** The merged steps of all islands together, of the run's total. A single machine's steps count before their merge. */
+export const progressSchema = z.object({
+  steps: count,
+  /** Null without a step limit. */
+  totalSteps: known,
+});
+export type Progress = z.output<typeof progressSchema>;

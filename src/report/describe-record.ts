@@ -5,7 +5,7 @@ import { epsilonText } from '../privacy/ledger/totals.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { departureCode, restoredCheckpointOf } from '../protocol/released-sentences.ts';
 import { describeSlowLink } from '../protocol/slow-link.ts';
-import { abbreviatedList, count, duration, integer } from '../util/format.ts';
+import { abbreviatedList, count, duration, integer, lossFigure } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
@@ -41,7 +41,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.sourceLosses === undefined ? '' : `: ${sourceLossesText(record.sourceLosses)}`}${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
+      return `validation loss ${lossFigure(record.loss, 4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.sourceLosses === undefined ? '' : `: ${sourceLossesText(record.sourceLosses)}`}${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
     case 'rollback':

@@ -1,5 +1,5 @@
 import type { LimitedLoss } from '../coordinator/core/validation/evaluation-state.ts';
-import { count, percent } from '../util/format.ts';
+import { count, lossFigure, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import type { Summary } from './summary.ts';
 
@@ -43,7 +43,7 @@ const DPO_UNITS = { lossUnit: 'nats per preference pair', unit: 'tokens' } as co
 const AS_MEASURED = 'as measured by the islands';
 
 export const describeLimitedLoss = ({ parts, unlimitedLoss }: LimitedLoss): string =>
-  `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${unlimitedLoss.toFixed(4)})`;
+  `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${lossFigure(unlimitedLoss, 4)})`;
 
 /** The loss that a report shows first. */
 export interface Headline {
@@ -110,11 +110,11 @@ function bestModelNotice(
   lowest: Summary['lowestLoss'],
 ): string {
   const later =
-    lastLoss === null || lastLoss <= after ? '' : `; by the end the loss had risen to ${lastLoss.toFixed(4)}`;
+    lastLoss === null || lastLoss <= after ? '' : `; by the end the loss had risen to ${lossFigure(lastLoss, 4)}`;
   const isWorse = before !== null && after > OVERFIT_RATIO * before;
   const advice = isWorse ? '; it is worse than the initial model: a lower learning rate or more data may help' : '';
   if (later === '' && lowest != null && lowest.step > 0 && lowest.step < step && lowest.loss < after)
-    return `the saved model is the last one; the lower loss at step ${lowest.step}, ${lowest.loss.toFixed(4)}, is within the noise of the validation data${advice}`;
+    return `the saved model is the last one; the lower loss at step ${lowest.step}, ${lossFigure(lowest.loss, 4)}, is within the noise of the validation data${advice}`;
   return `the saved model is the best checkpoint, from step ${step}${later}${advice}`;
 }
 
@@ -130,7 +130,7 @@ export function overfittingNotice({
   if (best !== undefined && after !== null) return bestModelNotice(best, before, after, lowestLoss);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;
-  return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
+  return `the loss was lowest at step ${lowestLoss.step}, ${lossFigure(lowestLoss.loss, 4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
 }
 
 /** The part of {@link overfittingNotice} that calls for other settings. Otherwise null. */

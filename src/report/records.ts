@@ -1,3 +1,4 @@
+import type { Work } from '../api-schemas/work.ts';
 import type { RunRecord } from '../coordinator/core/events.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
@@ -11,6 +12,8 @@ export type LiveRecord = RunRecord & {
   /** Bytes that the island of this record has sent and received over all its connections. */
   readonly sentBytes?: number;
   readonly receivedBytes?: number;
+  /** After a merge or rollback: the steps of all islands that are in the model. It is not written to the file. */
+  readonly mergedSteps?: number;
 };
 
 /** One line of `serve --jsonl`, which is the interface between `serve` and `train`. */
@@ -37,6 +40,8 @@ export type ServeLine =
       readonly sharedAmong?: number;
       /** The step at which the run resumes, or 0 for a new run. */
       readonly fromStep: number;
+      /** The steps of all islands together: those merged so far, and those planned. */
+      readonly work?: Pick<Work, 'steps' | 'plannedSteps'> | undefined;
       readonly unit: Unit;
       readonly parameters: number;
       readonly keptAs: string | null;

@@ -67,6 +67,10 @@ export const byName = (a: string, b: string): number => a.localeCompare(b, 'en',
 export const percent = (share: number): string =>
   `${(100 * share).toFixed(share === 0 || share >= 0.9995 || (share >= 0.1 && share <= 0.995) ? 0 : 1)} %`;
 
+/** A loss with fixed decimals, or with two significant digits where those would show fewer: 0.565, 0.00015. */
+export const lossFigure = (loss: number, decimals = 3): string =>
+  loss !== 0 && Math.abs(loss) < 10 ** (1 - decimals) ? loss.toPrecision(2) : loss.toFixed(decimals);
+
 const MAX_LISTED = 8;
 /** Joins names with commas, and abbreviates a long list with "and N others". */
 export const abbreviatedList = (names: readonly string[]): string =>

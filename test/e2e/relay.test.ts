@@ -32,7 +32,7 @@ it.runIf(IS_SOAK)(
     const join = (link: string, name: string): Running =>
       start(['join', link, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder);
     const islands = [join(lisbon!.link, 'faro'), join(lisbon!.link, 'porto'), join(oslo!.link, 'bergen')];
-    await serving.said(/step 20 of 60/);
+    await serving.said(/step [5-9]\d of 180/);
     lisbon!.relay.child.kill('SIGKILL');
     expect((await serving.done).status).toBe(0);
     for (const { done } of islands) expect((await done).status).toBe(0);

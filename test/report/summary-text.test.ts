@@ -40,11 +40,15 @@ it.each([
 });
 
 it.each([
-  [2, '· 20 steps per planned island ·', '400 tokens in 40 steps'],
+  [2, '· 40 steps ·', '400 tokens in 40 steps'],
   [1, '· 20 steps ·', '200 tokens in 20 steps'],
-])('tells the steps of each of %d islands from those of the whole run', (islands, headline, total) => {
+])('counts the steps of %d islands together', (islands, headline, total) => {
   const merged = { steps: 20 * islands, tokens: 200 * islands, epochs: null, unit: 'tokens', islands: [] };
-  const report = reportWith({ islands, steps: 20, work: { ...merged, coverage: null } as never });
+  const report = reportWith({
+    islands,
+    steps: 20,
+    work: { ...merged, plannedSteps: merged.steps, coverage: null } as never,
+  });
   expect(report).toContain(headline);
   expect(report).toContain(total);
 });

@@ -2,9 +2,24 @@ import { describe, expect, it } from 'vitest';
 import type { Curve } from '../../src/api-schemas/history.ts';
 import { differences, incomparableIn, settingsOf } from '../../src/config/run-differences.ts';
 import { canBeAxis, selectXAxis, smooth, spread } from '../../web/src/charts/curves.ts';
+import { lossChart } from '../../web/src/charts/step-lines.ts';
 import { distinctTicks, rangeFromZero, rangeWithin, ticks } from '../../web/src/charts/ticks.ts';
 import { timeTicks } from '../../web/src/charts/times.ts';
 import { xAtLoss } from '../../web/src/pages/compare.ts';
+
+it("plots a job's training loss where it was measured, not at the merge before", () => {
+  const curve = { steps: 8, step: [0, 0, 0, 0, 8], tokens: [0, 10, 40, 60, 80], loss: [null, 5.7, 2, 1, 0.5] };
+  const validations = [
+    { step: 0, loss: 6.37 },
+    { step: 8, loss: 0.00015 },
+  ] as never;
+  const { x, lines, description } = lossChart(curve, validations);
+  expect([x, lines[0]!.values]).toEqual([
+    [0, 1, 4, 6, 8],
+    [null, 5.7, 2, 1, 0.5],
+  ]);
+  expect(description).toBe('Validation loss was 6.370 at step 0, and is 0.00015 at step 8.');
+});
 
 describe('a curve', () => {
   it('is smoothed without lag: a straight line is unchanged', () => {

@@ -130,7 +130,8 @@ it.skipIf(findChromium() === undefined)(
     );
     expect((await page.textContent('main'))!.match(/from the grid/g)).toHaveLength(1);
     expect(await page.textContent('[data-figure=Purpose]')).toBe('Training a language model');
-    await page.getByText(/^Step [1-9][\d,]* of 1,000,000$/).waitFor();
+    await page.locator('[role=progressbar]:not([aria-valuenow="0"])').waitFor();
+    await page.getByText(/^About [\d.]+ % done$/).waitFor();
     if (SCREENSHOTS !== undefined) await check(page, 'training');
     await press('Pause');
     await sees('Paused');

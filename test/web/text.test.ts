@@ -7,7 +7,7 @@ const island = (state: string, reason: string) =>
   describeIsland({ island: 'attic', standing: { state, reason }, share: 0.5, step: 1_200 } as IslandView);
 
 it('describes the state of an island in one sentence', () => {
-  expect(island('training', 'at-work')).toBe('attic is training, at step 1,200.');
+  expect(island('training', 'at-work')).toBe('attic is training.');
   expect(island('joining', 'new')).toBe('attic is joining.');
   expect(island('holding', 'waits-for-merge')).toBe('attic is waiting for the next merge.');
   expect(island('away', 'no-sun')).toBe('attic is paused: no sun.');

@@ -1,5 +1,6 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
+import { summaryProgressOf } from '../../api-schemas/progress.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { differences, incomparableIn, settingsOf } from '../../config/run-differences.ts';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
@@ -80,6 +81,7 @@ function figuresOf(summary: Partial<Summary>): readonly (readonly [label: string
   const shown = (value: unknown, format = (figure: number) => figure.toFixed(4)): string | undefined =>
     typeof value === 'number' ? format(value) : undefined;
   const {
+    islands = 1,
     checkpointStep,
     steps,
     work,
@@ -94,7 +96,13 @@ function figuresOf(summary: Partial<Summary>): readonly (readonly [label: string
     energyQuality,
   } = summary;
   return [
-    ['steps', shown(checkpointStep ?? steps, integer)],
+    [
+      'steps',
+      shown(
+        steps === undefined ? undefined : summaryProgressOf({ islands, steps, checkpointStep, work }).steps,
+        integer,
+      ),
+    ],
     ['tokens or examples', shown(work?.tokens ?? tokens, integer)],
     ['validation loss before', shown(validationLoss?.before)],
     ['validation loss after', shown(validationLoss?.after)],

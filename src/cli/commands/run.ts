@@ -2,12 +2,13 @@ import path from 'node:path';
 import { type Command, Option } from 'commander';
 import { stringify } from 'yaml';
 import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
+import { progressIn, progressText } from '../../api-schemas/progress.ts';
 import type { RunLine } from '../../api-schemas/runs.ts';
 import { type Login, notLoggedIn } from '../../client/login.ts';
 import { defaultNameOf } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
 import { HelioError } from '../../util/errors.ts';
+import { lossFigure } from '../../util/format.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { credits, duration, whole, withJson } from '../common/arguments.ts';
@@ -250,11 +251,10 @@ export async function list({ host }: RunOptions, context: CommandContext, only?:
       : [await askHost<RunLine>(host, context, 'GET', `/v1/runs/${encodeURIComponent(only)}`, undefined, only)];
   if (context.json) printJson(only === undefined ? runs : runs[0]);
   else if (runs.length === 0) print('This host has no run yet. Submit one: heliotrope runs submit RUN.yaml');
-  for (const { run, title, state, runStep, steps, islands, validationLoss, standing, simulation } of context.json
-    ? []
-    : runs) {
-    const loss = validationLoss === null ? '–' : validationLoss.toFixed(4);
-    const at = stepText(runStep, steps);
+  for (const line of context.json ? [] : runs) {
+    const { run, title, state, islands, validationLoss, standing, simulation } = line;
+    const loss = validationLoss === null ? '–' : lossFigure(validationLoss, 4);
+    const at = progressText(progressIn(line));
     print(
       `${run.padEnd(24)} ${state.padEnd(12)} ${at.padEnd(24)} loss ${loss.padEnd(8)} ${islands.training} training${simulation ? `  ${sanitized(simulation.label, 40)}` : ''}`,
     );

@@ -1,9 +1,10 @@
 import path from 'node:path';
+import { summaryProgressOf } from '../../api-schemas/progress.ts';
 import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
 import type { Summary } from '../../report/summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
-import { bytes, duration } from '../../util/format.ts';
+import { bytes, duration, lossFigure } from '../../util/format.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { outcomeOf } from '../common/run-outcome.ts';
@@ -90,9 +91,9 @@ type Figures = Readonly<typeof HEADINGS>;
 function figuresOf(summary: Summary | undefined): Figures {
   if (summary === undefined) return { loss: '–', islands: '–', steps: '–', exchanged: '–', time: '–' };
   return {
-    loss: summary.validationLoss.after?.toFixed(4) ?? '–',
+    loss: summary.validationLoss.after == null ? '–' : lossFigure(summary.validationLoss.after, 4),
     islands: String(summary.islands),
-    steps: String(summary.checkpointStep ?? summary.steps),
+    steps: String(summaryProgressOf(summary).steps),
     exchanged: bytes(summary.bytesPerIsland),
     time: duration(summary.wallS),
   };

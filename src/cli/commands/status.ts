@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { progressOf, progressText } from '../../api-schemas/progress.ts';
 import type { Run } from '../../api-schemas/runs.ts';
 import { sourceLossesText } from '../../api-schemas/source-text.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { activityOf } from '../../provider/overview/activity.ts';
@@ -26,6 +26,7 @@ import type { Summary } from '../../report/summary.ts';
 import { isExternalRun } from '../../run/checkpoints/trained-model.ts';
 import { storedVerificationOf, verificationLines } from '../../run/market/verification-summary.ts';
 import { readWorkersStatus, type WorkersStatus, workersLines } from '../../run/merge-workers/status.ts';
+import { countedSteps } from '../../run/views/work.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
@@ -34,7 +35,7 @@ import { isHosted } from '../../run-folder/run-lock.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
-import { abbreviatedList, count, duration, integer, watthours } from '../../util/format.ts';
+import { abbreviatedList, count, duration, integer, lossFigure, watthours } from '../../util/format.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { siteFolder } from '../../util/state-folder.ts';
@@ -118,10 +119,11 @@ export async function status(
   if (context.json)
     printJson({ ...now, joinRequests, knocks: joinRequests, simulation, mergeWorkers, ...verificationField(folder) });
   else {
+    const work = now.mergedSteps === undefined ? undefined : countedSteps(storedJobOf(folder), now.mergedSteps);
     const phase = shownRunState(now.phase, now.islands.filter(({ status }) => status === 'training').length);
-    const loss = now.validationLoss === null ? '' : ` · validation loss ${now.validationLoss.toFixed(4)}`;
+    const loss = now.validationLoss === null ? '' : ` · validation loss ${lossFigure(now.validationLoss, 4)}`;
     print(
-      `${path.basename(folder)}: ${stateLabel(phase)} · ${stepText(now.runStep, now.steps)} · ${count(now.merges, 'merge')}${loss}`,
+      `${path.basename(folder)}: ${stateLabel(phase)} · ${progressText(progressOf({ ...now, work }))} · ${count(now.merges, 'merge')}${loss}`,
     );
     if (now.sourceLosses !== undefined)
       print(`  validation loss by source: ${sanitized(sourceLossesText(now.sourceLosses), 4_000)}`);
@@ -151,7 +153,7 @@ export async function status(
           ? ''
           : ` (reported ${duration(Math.max(0, Date.now() / 1000 - asleepSinceS))} ago; the island is asleep)`;
       print(
-        `  ${island.padEnd(24)} ${sanitized(stateLabel(state)).padEnd(12)} step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
+        `  ${island.padEnd(24)} ${sanitized(stateLabel(state)).padEnd(12)} own step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
       );
       if (engine !== undefined) print(`  ${' '.repeat(24)} ${sanitized(describeEngine(engine))}`);
       const linkSummary = link === undefined ? '' : describeLinkQuality(link);

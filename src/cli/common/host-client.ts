@@ -194,6 +194,8 @@ export interface Status {
   readonly runStep: number;
   readonly steps: number;
   readonly merges: number;
+  /** Hosts of earlier versions omit it. */
+  readonly mergedSteps?: number;
   readonly mergedTokens: number;
   readonly validationLoss: number | null;
   readonly sourceLosses?: Readonly<Record<string, number>>;

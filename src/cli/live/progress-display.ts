@@ -1,19 +1,29 @@
 import pc from 'picocolors';
+import { progressFraction, progressOf, progressText } from '../../api-schemas/progress.ts';
+import type { Progress } from '../../api-schemas/work.ts';
 import { NOT_FINITE_LOSS } from '../../coordinator/api/run-totals.ts';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
 import { isOver, type Phase } from '../../coordinator/core/state.ts';
-import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from '../../host/live/progress.ts';
+import {
+  emptyView,
+  fold,
+  islandThroughput,
+  remainingS,
+  stepsDone,
+  unmergedOf,
+  type View,
+} from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { describeRecord, hasScheduleAdvice } from '../../report/describe-record.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
-import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
+import { byName, bytes, duration, integer, lossFigure, percent, roughly } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
 import { rowsOf } from '../../util/terminal-width.ts';
 import { reportsToParent } from '../common/context.ts';
 
 /** The run's length, from the host's `serving` event. */
-type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit' | 'sharedAmong'>;
+type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit' | 'sharedAmong' | 'work'>;
 /** Placeholder until the `serving` event arrives. */
 export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
@@ -46,6 +56,7 @@ export class ProgressDisplay {
   #unit = '';
   #detail: Detail = 'host';
   #view = emptyView(1);
+  #work: RunLength['work'];
   /** Whether a run is there to draw: not before its length is known, and not after the display has finished. */
   #isOpen = false;
   /** For the schedules that were printed: whether they had advice. */
@@ -77,12 +88,14 @@ export class ProgressDisplay {
     const { steps, fromStep, unit, sharedAmong } = length;
     this.#unit = unit === 'tokens' ? 'target tokens' : unit;
     this.#detail = detail;
+    this.#work = length.work;
     this.#view = emptyView(steps, { runStep: fromStep, sharedAmong });
     this.#isOpen = length !== UNKNOWN_RUN_LENGTH;
   }
 
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
+    if (this.#work !== undefined) this.#work = { ...this.#work, steps: record.mergedSteps ?? this.#work.steps };
     if (!this.#live) for (const news of this.#panel?.news() ?? []) this.say(news);
     if (this.#hasParent) this.#report(record);
     const sentence = this.#sentenceOf(record);
@@ -104,6 +117,12 @@ export class ProgressDisplay {
   finish(): void {
     this.#erase();
     this.#isOpen = false;
+  }
+
+  get #progress(): Progress {
+    const { runStep, totalSteps: steps } = this.#view;
+    const trainedStep = this.#detail === 'one-machine' ? Math.floor(stepsDone(this.#view)) : undefined;
+    return progressOf({ runStep, steps, work: this.#work, trainedStep });
   }
 
   get #isBrief(): boolean {
@@ -150,8 +169,7 @@ export class ProgressDisplay {
   #report(record: LiveRecord): void {
     if (!this.#isOpen || (record.kind !== 'phase' && performance.now() - this.#drawnAtMs < REPORT_MS)) return;
     this.#drawnAtMs = performance.now();
-    const { totalSteps } = this.#view;
-    const fraction = isEndless(totalSteps) ? null : stepsDone(this.#view) / totalSteps;
+    const fraction = progressFraction(this.#progress);
     this.#out.write(`${json({ progress: { fraction, text: this.#headline() } })}\n`);
   }
 
@@ -182,14 +200,20 @@ export class ProgressDisplay {
     const view = this.#view;
     const loss = withValidation ? this.#shownValidation() : undefined;
     const left = remainingS(view);
-    const done = Math.round(stepsDone(view));
+    const progress = this.#progress;
+    const fraction = progressFraction(progress);
+    // A validation has the run's step, which would read as a second count beside that of several islands.
+    const hasOneCount =
+      (this.#work?.steps ?? view.runStep) === view.runStep &&
+      (progress.totalSteps ?? view.totalSteps) === view.totalSteps;
     return [
-      isEndless(view.totalSteps)
-        ? `step ${done}`
-        : `step ${done} of ${view.totalSteps} (${percent(done / view.totalSteps)})`,
-      loss === undefined ? undefined : `validation loss ${loss.loss.toFixed(4)} at step ${loss.runStep}`,
+      `${progressText(progress)}${fraction === null ? '' : ` (${percent(fraction)})`}`,
+      loss &&
+        (hasOneCount
+          ? `validation loss ${lossFigure(loss.loss, 4)} at step ${loss.runStep}`
+          : `last validation loss ${lossFigure(loss.loss, 4)}`),
       loss === undefined && !this.#live && this.#detail === 'one-machine' ? this.#ownLoss() : undefined,
-      left === null || done >= view.totalSteps ? undefined : `${left < 60 ? 'under' : 'about'} ${roughly(left)} left`,
+      left === null || fraction === 1 ? undefined : `${left < 60 ? 'under' : 'about'} ${roughly(left)} left`,
     ]
       .filter((part) => part !== undefined)
       .join(' · ');
@@ -215,7 +239,7 @@ export class ProgressDisplay {
         [
           name.padEnd(12),
           row.status.padEnd(8),
-          `step ${String(row.step).padStart(5)}`,
+          `${String(unmergedOf(row, this.#view)).padStart(4)} steps to merge`,
           `${speedText(islandThroughput(this.#view, name)).padStart(7)} ${this.#unit}/s`,
           `loss ${lossText(row.loss)}`,
           `sent ${bytes(row.sentBytes).padStart(7)}`,
@@ -232,7 +256,7 @@ export class ProgressDisplay {
     if (!this.#isOpen || isOver(this.#view.phase)) return;
     const { green, yellow, dim, bold } = this.#colors;
     const width = 40;
-    const filled = Math.round((stepsDone(this.#view) / this.#view.totalSteps) * width);
+    const filled = Math.round((progressFraction(this.#progress) ?? 0) * width);
     const bar = green('█'.repeat(filled)) + dim('░'.repeat(width - filled));
     const isAlone = this.#detail === 'one-machine';
     const rows = isAlone ? this.#ownRow() : this.#rows().map((row) => (row.includes('training') ? row : yellow(row)));
@@ -277,7 +301,7 @@ const LEVELS = '▁▂▃▄▅▆▇█';
 
 /** JSON has no NaN, so an island reports the largest loss that it can in its place. */
 const lossText = (loss: number | null): string =>
-  loss === null ? '    –' : Math.abs(loss) >= NOT_FINITE_LOSS ? '  NaN' : loss.toFixed(3);
+  loss === null ? '    –' : Math.abs(loss) >= NOT_FINITE_LOSS ? '  NaN' : lossFigure(loss);
 
 /** Validation losses so far as a row of bars, newest right. */
 function sparkline({ validation }: View): string {

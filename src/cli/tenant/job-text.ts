@@ -3,6 +3,7 @@
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
 import type { JobMachines } from '../../api-schemas/machines.ts';
+import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import {
   againstOneMachine,
   quotedWorkText,
@@ -16,7 +17,7 @@ import { type Emissions, shownEmissions } from '../../energy/accounting/emission
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { emissionsText } from '../../report/energy-text.ts';
 import { workByMachine } from '../../report/machine-work.ts';
-import { abbreviatedList, bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { abbreviatedList, bytes, count, gramsCO2e, integer, lossFigure, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
 /** Such as 2026-06-21 14:05. */
@@ -92,12 +93,12 @@ function deadlineLines({ emissions }: JobQuote): readonly string[] {
   ];
 }
 
-const progressText = ({ step, steps, validationLoss }: HostedJob): string =>
-  (steps === 0 ? 'not started' : `step ${integer(step)} of ${integer(steps)}`) +
-  (validationLoss === null ? '' : `, validation loss ${validationLoss.toFixed(4)}`);
+const jobProgressText = ({ step, steps, work, validationLoss }: HostedJob): string =>
+  (steps === 0 ? 'not started' : progressText(jobProgressOf({ step, steps, work }))) +
+  (validationLoss === null ? '' : `, validation loss ${lossFigure(validationLoss, 4)}`);
 
 export const jobLine = (job: HostedJob): string =>
-  plain(`${job.id}  ${job.name.padEnd(20)} ${job.state.padEnd(11)} ${progressText(job)}`);
+  plain(`${job.id}  ${job.name.padEnd(20)} ${job.state.padEnd(11)} ${jobProgressText(job)}`);
 
 const machineLines = ({ work }: HostedJob): readonly string[] =>
   work === undefined
@@ -112,7 +113,7 @@ export function jobLines(job: HostedJob): readonly string[] {
     ...(job.comparison ? [plain(job.comparison.text)] : []),
     ...rows({
       status: error === null ? (status.next?.what ?? null) : `${error.code} ${error.what} ${error.remedy}`,
-      progress: progressText(job),
+      progress: jobProgressText(job),
       trained: job.work === undefined ? null : workText(job.work),
     }),
     ...machineLines(job),

@@ -1,7 +1,9 @@
 /** The output of the tenant's commands about sweeps. */
+
 import type { Sweep, SweepTrial } from '../../api-schemas/sweeps.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
+import { lossFigure } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
 export const trialState = ({ state, status }: SweepTrial): string =>
@@ -23,7 +25,7 @@ export function sweepLines(sweep: Sweep): readonly string[] {
       ...keys.map((key) => JSON.stringify(trial.values[key])),
       trialState(trial),
       trial.steps === 0 ? '–' : stepText(trial.step, trial.steps),
-      trial.validationLoss?.toFixed(4) ?? '–',
+      trial.validationLoss == null ? '–' : lossFigure(trial.validationLoss, 4),
     ]),
   ];
   const widths = table[0]!.map((_, column) => Math.max(...table.map((row) => row[column]!.length)));

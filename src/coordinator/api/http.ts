@@ -13,6 +13,7 @@ import { HelioError } from '../../util/errors.ts';
 import { allIslands } from '../core/membership/roster.ts';
 import { type Island, isOver, type RunSettings, type RunState, runStepOf } from '../core/state.ts';
 import { siteQualitySchema } from '../core/validation/site-quality.ts';
+import { mergedStepsOf } from '../core/work/trained-work.ts';
 import {
   type EnergyFactors,
   islandShare,
@@ -70,6 +71,8 @@ const statusSchema = z
     runStep: z.int(),
     steps: z.int(),
     merges: z.int(),
+    /** The steps of all islands that are in the model. */
+    mergedSteps: z.number(),
     mergedTokens: z.number(),
     validationLoss: z.number().nullable(),
     /** The validation loss of each source of a data mixture. */
@@ -253,6 +256,7 @@ function statusOf({
     runStep: runStepOf(state),
     steps,
     merges: state.merges,
+    mergedSteps: mergedStepsOf(state),
     mergedTokens: state.mergedTokens,
     validationLoss: state.lastLoss,
     ...(state.lastLoss !== null && state.lastSourceLosses && { sourceLosses: state.lastSourceLosses }),

@@ -1,19 +1,10 @@
 import type { IslandMessage } from '../../protocol/messages.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { integer } from '../../util/format.ts';
 import { suspensionOf } from '../core/faults/index.ts';
 import { isPicked } from '../core/membership/sampling.ts';
 import { entryOf } from '../core/persistent-map.ts';
-import {
-  type Island,
-  isOver,
-  nextMergeStepOf,
-  type RunSettings,
-  type RunState,
-  runStepOf,
-  STANDBY,
-} from '../core/state.ts';
+import { type Island, isOver, type RunSettings, type RunState, STANDBY } from '../core/state.ts';
 import { assignedWorkOf } from '../core/work/work-ledger.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
@@ -68,7 +59,7 @@ export function islandStatusOf(
 
 function trainingStatus(settings: RunSettings, state: RunState, island: Island): ExplainedStatus {
   const { phase, islands } = state;
-  const { expectedIslands, awaitedIslands = expectedIslands, outer, steps } = settings;
+  const { expectedIslands, awaitedIslands = expectedIslands, outer } = settings;
   const readyCount = `${islands.training.size} of ${awaitedIslands} islands are ready`;
   if (phase === 'gathering')
     return explainedStatus('holding', 'run-gathers', `Training begins when all are ready: ${readyCount}.`);
@@ -96,18 +87,9 @@ function trainingStatus(settings: RunSettings, state: RunState, island: Island):
       'Other islands hold all remaining work. This one takes over what they do not finish.',
     );
   const due = island.due.every((at) => at !== null);
-  const at = nextMergeStepOf(state);
   return due
-    ? explainedStatus(
-        'holding',
-        'waits-for-merge',
-        `It has uploaded its update, or is about to. The merge is at ${stepText(at, steps)}.`,
-      )
-    : explainedStatus(
-        'training',
-        'at-work',
-        `Its next merge is at ${stepText(at, steps)}; the run is at ${runStepOf(state).toLocaleString('en-US')}.${describeRoute(settings, island)}`,
-      );
+    ? explainedStatus('holding', 'waits-for-merge', `It has uploaded its update, or is about to.`)
+    : explainedStatus('training', 'at-work', `Its steps count once they are merged.${describeRoute(settings, island)}`);
 }
 
 /** For a butterfly run, describes whether the island exchanges updates with peers directly. */

@@ -15,7 +15,13 @@ export async function islandProgressOf(source: RunSource, island: string | undef
   const { runStep, shares } = await memoized(source, `shares ${state}`, SHARES_CACHE_MS, async () => ({
     runStep: source.now().runStep,
     shares: new Map(
-      source.islands().flatMap((each) => (each.standing.state === 'banned' ? [] : [[each.island, each.share]])),
+      source
+        .islands()
+        .flatMap((each) =>
+          each.standing.state === 'banned'
+            ? []
+            : [[each.island, { share: each.share, ...(each.merged && { mergedShare: each.merged.share }) }]],
+        ),
     ),
   }));
   const share = shares.get(island);
@@ -27,5 +33,5 @@ export async function islandProgressOf(source: RunSource, island: string | undef
     null,
     async () => (await source.checkpoints()).find((checkpoint) => checkpoint.sample !== null)?.sample ?? null,
   );
-  return { share, runStep, validationLoss, losses, sample };
+  return { ...share, runStep, validationLoss, losses, sample };
 }

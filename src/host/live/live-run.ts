@@ -30,7 +30,7 @@ import { homeOf } from '../../run/views/home-days.ts';
 import { machineOf, publicProfilesOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
 import { suspensionsIn } from '../../run/views/suspensions.ts';
-import { mergedIn, workOf } from '../../run/views/work.ts';
+import { mergedIn, withMergedWork, workOf } from '../../run/views/work.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
@@ -235,11 +235,12 @@ export class LiveRun implements RunSource {
     const all = allIslands(state.islands);
     const tokensOf = tokenCounter(server.settings, state);
     const allTokens = all.reduce((sum, island) => sum + tokensOf(island).tokens, 0);
-    return all.map((island) => {
+    const views = all.map((island) => {
       const link = links.get(island.name);
       const view = this.#viewOf(island, state, machines.get(island.name), tokensOf(island).tokens, allTokens);
       return link === undefined ? view : { ...view, link };
     });
+    return withMergedWork(views, this.#workIn(state));
   }
 
   sites(): readonly Site[] {
@@ -349,7 +350,9 @@ export class LiveRun implements RunSource {
     // Do not show why the run entered `training`: that text counts the islands at that time and may be stale.
     const what =
       phase === 'training'
-        ? `The next merge is at step ${integer(nextMergeStepOf(state))}.`
+        ? this.job.islands > 1
+          ? 'Steps count once they are merged.'
+          : `The next merge is at step ${integer(nextMergeStepOf(state))}.`
         : this.#reason === ''
           ? NEXT[phase]
           : this.#reason;

@@ -189,7 +189,8 @@ const withStepRate = (view: View): View =>
 const countOf = ({ status, step }: IslandRow): View['training'] =>
   status === 'training' ? { islands: 1, steps: step } : { islands: 0, steps: 0 };
 
-const unmergedOf = ({ status, step, reportedAtStep }: IslandRow, { runStep }: View): number =>
+/** The steps that an island has reported since the last merge. */
+export const unmergedOf = ({ status, step, reportedAtStep }: IslandRow, { runStep }: View): number =>
   status === 'training' && reportedAtStep === runStep ? Math.max(0, step - runStep) : 0;
 
 /** The merged step, plus what a merge of the round in progress would add to it. */

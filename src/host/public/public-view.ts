@@ -12,6 +12,7 @@ import type { HubSettings } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { energyBasisOf } from '../../report/energy-text.ts';
 import { publicBaseOf } from '../../run/checkpoints/checkpoint-card.ts';
+import { runProgressOf } from '../../run/views/overview.ts';
 import { reportedValidationsOf } from '../../run/views/quality.ts';
 import type { RunNow, RunSource } from '../../run/views/run-source.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
@@ -38,6 +39,7 @@ export async function publicViewOf(
   const contributors = contributorsOf(work, source.publicProfiles?.() ?? new Map(), page.anonymous ?? []);
   const listedTokens = (work?.islands ?? []).reduce((sum, { tokens }) => sum + tokens, 0);
   const simulation = simulationOf(source) ?? null;
+  const { tokens: _, ...progress } = runProgressOf(source, now);
   return {
     name: job.name,
     goal: page.goal ?? null,
@@ -47,6 +49,7 @@ export async function publicViewOf(
     base: publicBaseOf(job) ?? null,
     runStep: now.runStep,
     steps: isEndless(job.stop.steps) ? null : job.stop.steps,
+    progress,
     tokens: work?.tokens ?? null,
     done: doneShareOf(job, now),
     unit: unitOf(job),

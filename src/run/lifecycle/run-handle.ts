@@ -9,6 +9,7 @@ import type { Totals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
+import { mergedStepsOf } from '../../coordinator/core/work/trained-work.ts';
 import { RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { AssignedRun } from '../../coordinator/store/postgres.ts';
@@ -61,6 +62,7 @@ import { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
+import { countedSteps } from '../views/work.ts';
 import { CostCounter, type CostOrigin, earlierCosts, InitialTraffic } from './costs.ts';
 import { runUntilEnded, type SessionEnd, type SessionResources } from './end-session.ts';
 import { Journal } from './journal.ts';
@@ -227,9 +229,12 @@ async function openParts(
   const { state, recoveredMs, records, aggregation } = loaded;
   const nowS = (): number => Date.now() / 1000;
   const trackers = await openTrackers({ job: prepared.job, folder, run, isJob: options.isJob, state, records, say });
+  let started: RunServer | undefined;
   const emit = (record: LiveRecord): void => {
     trackers?.take(record);
-    options.emit({ kind: 'record', record });
+    const isCounted = record.kind === 'merge' || record.kind === 'rollback';
+    const counted = isCounted && started !== undefined ? { mergedSteps: mergedStepsOf(started.state) } : {};
+    options.emit({ kind: 'record', record: { ...record, ...counted } });
   };
   const journal = await Journal.begin({ folder, store, records, emit, say: tellOperator, nowS });
   const served = port.served(run, name);
@@ -280,7 +285,6 @@ async function openParts(
   let resultFetchers: RunServer['resultFetchers'] = [];
   let hasMerged = false;
   // Undefined while `begin` replays a run that had already finished; no site is connected then.
-  let started: RunServer | undefined;
   const server: RunServer = RunServer.begin(
     {
       run,
@@ -398,6 +402,7 @@ async function openParts(
     steps: prepared.job.stop.steps,
     ...(sharesSteps(prepared.job) && { sharedAmong: prepared.job.islands }),
     fromStep: runStepOf(state),
+    work: countedSteps(prepared.job, mergedStepsOf(state)),
     unit: unitOf(prepared.job),
     parameters: prepared.parameterCount,
     keptAs: opened.keptAs ?? null,

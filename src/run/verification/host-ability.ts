@@ -1,5 +1,7 @@
 /** Whether a host has the software to check a run. `verifiable.ts` says whether any host could. */
+
 import { findPytorch } from '../../accelerator/install/environment.ts';
+import { CHECKS_NEED } from '../../api-schemas/quote-text.ts';
 import { packagesFor, packagesOf } from '../../engine-choice/offered-capabilities.ts';
 import { requiredCapabilities } from '../../protocol/run-file/requirements.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -34,5 +36,5 @@ export async function whyHostCannotVerify(
   const missing = missingFrom(await installedPackages(environment));
   if (missing.length === 0) return undefined;
   const what = missing.includes('torch') ? 'PyTorch' : missing.join(' and ');
-  return `some or all checks of this model need ${what}, which the server lacks. Its operator can run \`heliotrope pytorch install\`, or connect a trusted verifier`;
+  return `${CHECKS_NEED} ${what}, which the server lacks. Its operator can run \`heliotrope pytorch install\`, or connect a trusted verifier`;
 }

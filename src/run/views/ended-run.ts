@@ -27,6 +27,7 @@ import { homeOf } from './home-days.ts';
 import { machineOf, publicProfilesOf } from './islands.ts';
 import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
+import { withMergedWork } from './work.ts';
 
 /** Opens a run's folder read-only. @param hosted whether another process is hosting the run */
 export async function openEndedRun(
@@ -77,7 +78,7 @@ export async function openEndedRun(
     job,
     parameters: summary?.parameters ?? 0,
     now: () => ({ ...now, ...(replayed?.damage.length ? { damage: replayed.damage } : {}) }),
-    islands: () => islands,
+    islands: () => withMergedWork(islands, summary?.work),
     sites: () => sites,
     publicProfiles: () => publicProfilesOf(machines),
     home: async (island): Promise<IslandHome | undefined> => homeOf(folder, island),
@@ -324,6 +325,7 @@ function unfinished(
     startedAtS,
     endedAtS: hosted ? null : startedAtS + replayed.wallS,
     runStep: replayed.runStep,
+    mergedSteps: replayed.mergedSteps,
     islands: countsOf(islands),
     validationLoss: replayed.validation?.loss ?? null,
     trainingLoss: meanLoss([...replayed.islands.values()]),

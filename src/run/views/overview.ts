@@ -1,9 +1,9 @@
+import { progressIn, progressOf, progressText, runStepUnit } from '../../api-schemas/progress.ts';
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { shortfallText } from '../../api-schemas/work-text.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { nameOfModel } from '../../hub/model.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -13,10 +13,11 @@ import { heldOutRewardOf } from '../../rl/view.ts';
 import { readComparison } from '../../run-folder/comparison-file.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
-import { count, duration, roughly, watthours } from '../../util/format.ts';
+import { count, duration, lossFigure, roughly, watthours } from '../../util/format.ts';
 import { lastKnown } from './memoize.ts';
-import type { RunSource } from './run-source.ts';
+import type { RunNow, RunSource } from './run-source.ts';
 import { isSingleMachine } from './single-machine.ts';
+import { countedSteps } from './work.ts';
 
 /** Number of validation losses in a sparkline. */
 const SPARKLINE_POINTS = 40;
@@ -36,6 +37,7 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
     runStep,
     ...(now.trainedStep === undefined ? {} : { trainedStep: now.trainedStep }),
     steps: source.job.stop.steps,
+    progress: runProgressOf(source, now),
     unit: unitOf(source.job),
     islands,
     validationLoss: now.validationLoss,
@@ -50,6 +52,20 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
   };
 }
 
+export function runProgressOf(source: RunSource, now: RunNow): NonNullable<RunLine['progress']> {
+  const { runStep, trainedStep = runStep, mergedSteps = 0, work } = now;
+  // The logs of the earliest versions do not count steps.
+  const isCounted = mergedSteps > 0 || runStep === 0;
+  const keepsSteps = trainedStep > runStep && isSingleMachine(source);
+  const progress = progressOf({
+    runStep,
+    steps: source.job.stop.steps,
+    work: work ?? (isCounted ? countedSteps(source.job, mergedSteps) : undefined),
+    trainedStep: keepsSteps ? trainedStep : undefined,
+  });
+  return { ...progress, tokens: keepsSteps || work === undefined ? now.tokens : work.tokens };
+}
+
 async function newestLosses({ history }: RunSource): Promise<readonly number[]> {
   const evaluations = await history.records({ kinds: ['evaluation'], most: SPARKLINE_POINTS });
   return evaluations.flatMap(({ record }) => (record.kind === 'evaluation' ? [record.loss] : []));
@@ -59,7 +75,7 @@ async function newestLosses({ history }: RunSource): Promise<readonly number[]> 
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;
-  const { bestStep: _, isLossUnconfirmed: _unconfirmed, damage = [], ...now } = source.now();
+  const { bestStep: _, isLossUnconfirmed: _unconfirmed, mergedSteps: _merged, damage = [], ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
   const comparison = readComparison(source.folder);
@@ -107,14 +123,14 @@ export function isFalling(losses: readonly number[]): boolean {
 
 function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, reward?: number | null): string {
   const { job } = source;
-  const { state, runStep, steps, islands, losses, validationLoss, trainingLoss, standing } = line;
-  const at = stepText(runStep, steps);
+  const { state, islands, losses, validationLoss, trainingLoss, standing } = line;
+  const at = progressText(progressIn(line));
   const measured = validationLoss ?? trainingLoss;
   const metric = (validation: string): string | null => {
     if (reward != null) return `held-out reward ${reward.toFixed(3)}`;
     return measured === null
       ? null
-      : `${validationLoss === null ? 'training loss' : validation} ${measured.toFixed(3)}`;
+      : `${validationLoss === null ? 'training loss' : validation} ${lossFigure(measured)}`;
   };
   const loss = metric('validation loss') === null ? '' : `, ${metric('validation loss')}`;
   const reason = standing.next?.what ?? '';
@@ -140,9 +156,9 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
       if (losses.length === 0 || validationLoss === null) return `${subject}${loss}.${left}`;
       // The only validation is that of the initial model.
       if (losses.length === 1)
-        return `${subject}${trainingLoss === null ? '' : `: the training loss is ${trainingLoss.toFixed(3)}`}.${left}`;
+        return `${subject}${trainingLoss === null ? '' : `: the training loss is ${lossFigure(trainingLoss)}`}.${left}`;
       const trend = isFalling(losses) ? ' and falling' : ', and no longer falling';
-      return `${subject}: the validation loss is ${validationLoss.toFixed(3)}${trend}.${left}`;
+      return `${subject}: the validation loss is ${lossFigure(validationLoss)}${trend}.${left}`;
     }
     case 'paused':
       return `No island is training right now, at ${at}${loss}. ${asSentence(reason)}`.trim();
@@ -154,10 +170,10 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
       return (
         shortfallSentence(source) +
         finishedSentence(line, loss === '' ? '' : `: ${metric('loss')}`, duration(source.now().wallS)) +
-        bestSentence(source)
+        bestSentence(source, line)
       );
     case 'interrupted':
-      return `The run was stopped at ${stepText(line.trainedStep ?? runStep, steps)}${loss}.${bestSentence(source)}`;
+      return `The run was stopped at ${at}${loss}.${bestSentence(source, line)}`;
     case 'failed':
       return `The run failed at ${at}${loss}: ${reason}.`;
   }
@@ -168,9 +184,11 @@ function shortfallSentence(source: RunSource): string {
   return work?.isShort === true ? `${shortfallText(work)} ` : '';
 }
 
-function bestSentence(source: RunSource): string {
+function bestSentence(source: RunSource, line: RunLine): string {
   const { runStep, bestStep = runStep } = source.now();
-  return bestStep === runStep ? '' : ` The model and its loss are those of the best checkpoint, from step ${bestStep}.`;
+  return bestStep === runStep
+    ? ''
+    : ` The model and its loss are those of the best checkpoint, from step ${bestStep}${runStepUnit(line)}.`;
 }
 
 function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {

@@ -25,6 +25,8 @@ export interface Replayed {
   readonly history: Pick<RunStore, 'records' | 'series' | 'close'>;
   readonly islands: ReadonlyMap<string, ReplayedIsland>;
   readonly runStep: number;
+  /** Over all islands, counted in the merges of the first fragment. */
+  readonly mergedSteps: number;
   readonly merges: number;
   readonly phase: (RunRecord & { readonly kind: 'phase' }) | undefined;
   readonly validation: (RunRecord & { readonly kind: 'evaluation' }) | undefined;
@@ -65,6 +67,8 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
   const islands = new Map<string, ReplayedIsland>();
   const records: StoredRecord[] = [];
   let [runStep, merges, offsetS, wallS, sampledS] = [0, 0, 0, 0, Number.NEGATIVE_INFINITY];
+  // By version, because a restarted host may repeat a merge.
+  const merged = new Map<number, { readonly runStep: number; readonly steps: number }>();
   let phase: Replayed['phase'];
   let validation: Replayed['validation'];
 
@@ -108,8 +112,13 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
       if (record.kind === 'merge') {
         merges++;
         runStep = Math.max(runStep, record.runStep);
+        const steps = (record.contributions ?? []).reduce((sum, each) => sum + (each.steps ?? 0), 0);
+        if (record.fragment === 0) merged.set(record.version, { runStep: record.runStep, steps });
       }
-      if (record.kind === 'rollback') [runStep, validation] = [record.toStep, undefined];
+      if (record.kind === 'rollback') {
+        [runStep, validation] = [record.toStep, undefined];
+        for (const [version, merge] of merged) if (merge.runStep > runStep) merged.delete(version);
+      }
       if (record.kind === 'agreement') downsampler.add('', agreementPoints(record), atS);
       if (record.kind === 'evaluation') {
         validation = record;
@@ -127,7 +136,8 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
   sampleTotals();
   downsampler.closeFinest();
   await flush();
-  return { history: store, islands, runStep, merges, phase, validation, wallS, damage };
+  const mergedSteps = [...merged.values()].reduce((sum, { steps }) => sum + steps, 0);
+  return { history: store, islands, runStep, mergedSteps, merges, phase, validation, wallS, damage };
 }
 
 function withRecord(island: ReplayedIsland, record: RunRecord): ReplayedIsland {

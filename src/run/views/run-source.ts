@@ -94,6 +94,8 @@ export type RunNow = Pick<
 > & {
   /** With `checkpoints.keepBest`, the step of an ended run's model. */
   readonly bestStep?: number | undefined;
+  /** For a run without `work`, because its host ended without a summary: the merged steps in its log. */
+  readonly mergedSteps?: number | undefined;
   /** In an open run: one island alone has measured `validationLoss`. */
   readonly isLossUnconfirmed?: true | undefined;
   /** Notices of damaged lines in the logs that these figures come from. */

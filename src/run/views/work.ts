@@ -1,5 +1,7 @@
 /** Relates the coordinator's count of merged steps to the run's data and plan. */
 
+import type { IslandView } from '../../api-schemas/islands.ts';
+import type { StepCounts } from '../../api-schemas/progress.ts';
 import { MAX_LISTED_ISLANDS, type Work } from '../../api-schemas/work.ts';
 import { islandOf } from '../../coordinator/core/membership/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -39,14 +41,35 @@ export function plannedStepsOf(job: Job): number {
   return outer.sampling === undefined ? totalStepsOf(job) : stop.steps * targetUpdates(outer.sampling, islands);
 }
 
-/**
- * @param status undefined while the run continues
- * @returns undefined for federated analytics and reinforcement learning, which make no passes over training data
- */
-export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: Ending['status']): Work | undefined {
+/** Federated analytics and reinforcement learning make no passes over training data, and count only the run's step. */
+export function countedSteps(job: Job, mergedSteps: number): StepCounts['work'] {
   const { name } = runKindOf(job);
   if (name === 'analytics' || name === 'rl') return undefined;
+  return { steps: mergedSteps, plannedSteps: isEndless(job.stop.steps) ? null : plannedStepsOf(job) };
+}
+
+/** Adds each island's work that is in the model. */
+export function withMergedWork(
+  islands: readonly IslandView[],
+  work: Pick<Work, 'tokens' | 'islands'> | undefined,
+): readonly IslandView[] {
+  if (work === undefined || work.tokens === 0 || work.islands.length === 0) return islands;
+  const listed = new Map(work.islands.map((each) => [each.island, each]));
+  return islands.map((view) => {
+    if (!listed.has(view.island) && listed.size >= MAX_LISTED_ISLANDS) return view;
+    const { steps = 0, tokens = 0 } = listed.get(view.island) ?? {};
+    return { ...view, merged: { steps, tokens, share: Math.min(1, tokens / work.tokens) } };
+  });
+}
+
+/**
+ * @param status undefined while the run continues
+ * @returns undefined where {@link countedSteps} does
+ */
+export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: Ending['status']): Work | undefined {
   const { steps, tokens } = merged;
+  const plannedSteps = countedSteps(job, steps)?.plannedSteps;
+  if (plannedSteps === undefined) return undefined;
   const isDpSgd = job.inner.differentialPrivacy !== undefined;
   const counted = job.data.private || merged.isReordered ? undefined : targets;
   // A DP-SGD step samples at most its whole shard.
@@ -56,7 +79,6 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
   // DP-SGD's samples vary in size, and are empty once the privacy budget is spent.
   const epochsOf = (part: Pick<Work, 'steps' | 'tokens'>): number | null =>
     isDpSgd && counted ? part.tokens / counted.perEpoch : epochsIn(part.steps);
-  const plannedSteps = isEndless(job.stop.steps) ? null : plannedStepsOf(job);
   const plannedEpochs = epochsIn(plannedSteps);
   const coverage = epochSteps === null ? null : coverageOf(job, merged, epochSteps);
   const metOtherRule = merged.runStep < job.stop.steps || tokens >= (job.stop.tokens ?? Number.POSITIVE_INFINITY);

@@ -1,9 +1,11 @@
 /** Expected values are worked by hand, for two islands and an epoch of 100 steps of 10 tokens. */
 import { expect, it } from 'vitest';
+import type { IslandView } from '../../../src/api-schemas/islands.ts';
+import { contributionOf, progressOf, progressText } from '../../../src/api-schemas/progress.ts';
 import { coverageText, savedText, shortfallText, workText } from '../../../src/api-schemas/work-text.ts';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { withBestModel } from '../../../src/run/checkpoints/best-summary.ts';
-import { type MergedSoFar, workOf } from '../../../src/run/views/work.ts';
+import { type MergedSoFar, withMergedWork, workOf } from '../../../src/run/views/work.ts';
 
 /** Island i reads shard i. */
 function workAfter(
@@ -102,4 +104,27 @@ it('counts the epochs of DP-SGD from the sampled examples, of which a step has a
     epochs: 15,
     islands: [{ epochs: 10 }, { epochs: 5 }],
   });
+});
+
+it.each([
+  ['two islands', { runStep: 16, steps: 30, work: { steps: 32, plannedSteps: 60 } }, 'step 32 of 60'],
+  [
+    'a machine between merges',
+    { runStep: 8, trainedStep: 13, steps: 22, work: { steps: 8, plannedSteps: 22 } },
+    'step 13 of 22',
+  ],
+  ['a third island, past the plan', { runStep: 20, steps: 30, work: { steps: 60, plannedSteps: 60 } }, 'step 60 of 70'],
+  ['an endless run', { runStep: 600, steps: 1e9, work: { steps: 1_200, plannedSteps: null } }, 'step 1,200'],
+  ['reinforcement learning', { runStep: 4, steps: 10 }, 'step 4 of 10'],
+])('shows one count for %s', (_, counts, text) => {
+  expect(progressText(progressOf(counts))).toBe(text);
+});
+
+it('leaves lost work out of the shares', () => {
+  const computed = [400, 260, 50].map(
+    (tokens, i) => ({ island: String(i), tokens, share: tokens / 710 }) as IslandView,
+  );
+  const islands = withMergedWork(computed, workAfter({ stop: { steps: 30 } }, [40, 20]));
+  expect(islands.map((each) => contributionOf(each).share)).toEqual([2 / 3, 1 / 3, 0]);
+  expect(islands).toMatchObject(computed);
 });

@@ -1,8 +1,9 @@
 import type { IslandView } from '../../../src/api-schemas/islands.ts';
+import { contributionOf, progressIn, progressText } from '../../../src/api-schemas/progress.ts';
 import type { RunLine } from '../../../src/api-schemas/runs.ts';
-import { stepText } from '../../../src/protocol/run-file/endless.ts';
 import { describeEngine } from '../../../src/report/engine-text.ts';
 import { shownRunState, stateLabel } from '../../../src/report/state-text.ts';
+import { lossFigure } from '../../../src/util/format.ts';
 import { isOver, reasonText } from '../design/states.ts';
 import { shareText } from './share.ts';
 
@@ -51,10 +52,12 @@ const WAITING_FOR: Readonly<Record<string, string>> = {
   'run-validates': 'validation to finish',
 };
 
-export function describeIsland({ island, standing, share, step }: IslandView): string {
+export function describeIsland(view: IslandView): string {
+  const { island, standing } = view;
+  const { share } = contributionOf(view);
   const { state, reason } = standing;
   if (state === 'finished') return `${island} did ${shareText(share)} of the work on this model.`;
-  if (state === 'training') return `${island} is training, at step ${step.toLocaleString('en-US')}.`;
+  if (state === 'training') return `${island} is training.`;
   if (state === 'joining') return `${island} is joining.`;
   if (state === 'holding') return `${island} is waiting for ${WAITING_FOR[reason] ?? 'the run'}.`;
   if (state === 'away') return `${island} is paused${reason === 'policy' ? '' : `: ${reasonText(reason)}`}.`;
@@ -71,7 +74,7 @@ export function describeRuns(runs: readonly RunLine[]): string {
     const { training } = run.islands;
     const who = training === 0 ? '' : training === 1 ? ' on one island' : ` on ${training} islands`;
     return run.state === 'training'
-      ? `${run.run} is training${who}, at ${stepText(run.runStep, run.steps)}.`
+      ? `${run.run} is training${who}, at ${progressText(progressIn(run))}.`
       : `${run.run} is ${stateLabel(shownRunState(run.state, training))}.`;
   }
   if (busy.length > 1) {
@@ -84,7 +87,7 @@ export function describeRuns(runs: readonly RunLine[]): string {
           : `, and ${training} of them ${training === 1 ? 'is' : 'are'} training`;
     return `${busy.length} runs are active${rest}.`;
   }
-  const loss = newest.validationLoss === null ? '' : `, with a validation loss of ${newest.validationLoss.toFixed(3)}`;
+  const loss = newest.validationLoss === null ? '' : `, with a validation loss of ${lossFigure(newest.validationLoss)}`;
   const how = { finished: 'finished', failed: 'failed', interrupted: 'was interrupted', suspended: 'is suspended' }[
     newest.state as string
   ];

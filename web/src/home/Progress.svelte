@@ -1,8 +1,9 @@
 <script lang="ts">
   import type { CurrentRun } from '../../../src/provider-page/types.ts';
-  import { duration, integer } from '../../../src/util/format.ts';
+  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
+  import { duration, percent } from '../../../src/util/format.ts';
 
-  /** The current run's purpose and progress. */
+  /** The current run's purpose and progress. An island knows only its own step, so the run's count is not shown. */
   const { run }: { run: CurrentRun } = $props();
   const step = $derived(Math.min(run.step, run.totalSteps));
 </script>
@@ -13,7 +14,7 @@
     <i style:width="{(100 * step) / run.totalSteps}%"></i>
   </div>
   <div class="spread muted small">
-    <span>Step {integer(step)} of {integer(run.totalSteps)}</span>
+    <span>{isEndless(run.totalSteps) ? 'No fixed end' : `About ${percent(step / run.totalSteps)} done`}</span>
     {#if run.remainingS !== null}<span>about {duration(run.remainingS)} of training left</span>{/if}
   </div>
 </div>

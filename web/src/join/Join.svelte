@@ -2,7 +2,7 @@
   import { untrack } from 'svelte';
   import type { Offer } from '../../../src/api-schemas/access.ts';
   import type { VisitorSettings } from '../../../src/island/browser/visitor-rules.ts';
-  import { bytes, compact, integer } from '../../../src/util/format.ts';
+  import { bytes, compact, integer, lossFigure } from '../../../src/util/format.ts';
   import { ApiError, type Problem } from '../data/api.ts';
   import { shareText } from '../data/share.ts';
   import Choice from '../design/Choice.svelte';
@@ -126,11 +126,11 @@
     {#if island.isRunning}<State state={news.state} />{/if}
     <Figures
       figures={[
-        { name: 'Your share of the run', value: progress === undefined ? '–' : shareText(progress.share), note: progress && `at step ${integer(progress.runStep)}` },
+        { name: 'Your share of the run', value: progress === undefined ? '–' : shareText(progress.mergedShare ?? progress.share) },
         { name: 'Trained here', value: compact(news.tokens), note: `${offer?.unit ?? 'tokens'} in ${integer(news.steps)} steps` },
         { name: 'Merged into the model', value: compact(news.mergedTokens), note: offer?.unit ?? 'tokens' },
         { name: 'Throughput', value: news.tokensPerS === 0 ? '–' : compact(news.tokensPerS), note: `${offer?.unit ?? 'tokens'} per second, on ${engine?.name}` },
-        { name: 'Training loss', value: news.loss === null ? '–' : news.loss.toFixed(3), note: 'lower is better' },
+        { name: 'Training loss', value: news.loss === null ? '–' : lossFigure(news.loss), note: 'lower is better' },
         { name: 'Sent and received', value: bytes(news.bytes) },
       ]}
     />

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { lossFigure } from '../../../src/util/format.ts';
   import type { Offer } from '../../../src/api-schemas/access.ts';
   import Sparkline from '../charts/Sparkline.svelte';
 
@@ -13,7 +14,7 @@
 <section bind:clientWidth={width}>
   <h2>The shared model</h2>
   {#if losses.length > 1}
-    <p class="muted">Its validation loss went from {losses[0]!.toFixed(3)} to <b data-figure="Validation loss">{losses.at(-1)!.toFixed(3)}</b> over the last {losses.length} validations.</p>
+    <p class="muted">Its validation loss went from {lossFigure(losses[0]!)} to <b data-figure="Validation loss">{lossFigure(losses.at(-1)!)}</b> over the last {losses.length} validations.</p>
     <Sparkline values={losses} {width} height={120} />
   {:else}
     <p class="muted">{isOver ? 'The run was too short for a loss curve.' : 'The loss curve appears after the first merges.'}</p>

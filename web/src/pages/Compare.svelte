@@ -1,4 +1,6 @@
 <script lang="ts">
+  import { lossFigure } from '../../../src/util/format.ts';
+  import { progressIn } from '../../../src/api-schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Curve } from '../../../src/api-schemas/history.ts';
   import type { Run } from '../../../src/api-schemas/runs.ts';
@@ -97,15 +99,15 @@
       return `${nameOf(a.run)} and ${nameOf(b.run)} cannot be compared by ${axis.name.toLowerCase()} yet.`;
     const [better, other, share] = first <= second ? [a, b, first / second] : [b, a, second / first];
     const word = { step: 'fewer steps', tokens: `fewer ${a.curve.unit}`, time: 'less time', energy: 'less energy', carbon: 'lower emissions', cost: 'lower cost' }[against];
-    if (share > 0.995) return `${nameOf(a.run)} and ${nameOf(b.run)} reached a validation loss of ${loss.toFixed(3)} with about the same ${axis.name.toLowerCase()}.`;
-    return `${nameOf(better.run)} reached a validation loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${nameOf(other.run)}.`;
+    if (share > 0.995) return `${nameOf(a.run)} and ${nameOf(b.run)} reached a validation loss of ${lossFigure(loss)} with about the same ${axis.name.toLowerCase()}.`;
+    return `${nameOf(better.run)} reached a validation loss of ${lossFigure(loss)} with ${Math.round(100 * (1 - share))} % ${word} than ${nameOf(other.run)}.`;
   });
 
   const marked = (run: Run, value: string) => (run.simulation ? `${value} (simulated)` : value);
   const FIGURES: readonly [string, (run: Run) => string][] = [
-    ['Validation loss', (run) => run.validationLoss?.toFixed(3) ?? '–'],
-    ['Steps', (run) => integer(run.runStep)],
-    ['Training data', (run) => `${compact(run.tokens)} ${run.unit}`],
+    ['Validation loss', (run) => run.validationLoss == null ? '–' : lossFigure(run.validationLoss)],
+    ['Steps', (run) => integer(progressIn(run).steps)],
+    ['Training data', (run) => `${compact(progressIn(run).tokens)} ${run.unit}`],
     ['Islands', (run) => integer(Object.values(run.islands).reduce((sum, number) => sum + number, 0))],
     ['Time', (run) => duration(run.wallS)],
     ['Traffic per island', (run) => bytes(run.bytes.sentPerIsland)],

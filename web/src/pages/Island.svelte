@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { contributionOf } from '../../../src/api-schemas/progress.ts';
   import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { IslandDetail } from '../../../src/api-schemas/islands.ts';
@@ -33,10 +34,11 @@
     if (island === undefined) return [];
     const { timeS, energy } = island;
     const speed = throughputOf(island);
+    const own = contributionOf(island);
     const all = timeS.compute + timeS.exchange + timeS.wait + timeS.evaluate;
     const link = island.link === undefined ? '' : describeLinkQuality(island.link);
     return [
-      { name: 'Share of the work', value: shareText(island.share), note: `${compact(island.tokens)} ${unit} in ${integer(island.step)} steps` },
+      { name: 'Share of the work', value: shareText(own.share), note: `${compact(own.tokens)} ${unit} in ${integer(own.steps)} steps` },
       { name: 'Throughput', value: speed === null ? '–' : compact(speed), note: `${unit} per second${island.tokensPerS === null ? ', on average' : ''}` },
       { name: 'Compute utilization', value: all === 0 ? '–' : `${Math.round((100 * timeS.compute) / all)} %`, note: all === 0 ? undefined : `waited ${duration(timeS.wait)}` },
       { name: 'Sent', value: bytes(island.sentBytes), note: `received ${bytes(island.receivedBytes)}` },

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { jobProgressOf, progressFraction } from '../../../src/api-schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { HostedJob } from '../../../src/api-schemas/community.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
@@ -47,10 +48,10 @@
   const figures = $derived.by(() => {
     if (job === undefined) return [];
     const { work, budgetMicro, spentMicro, energyWh } = job;
-    const [step, steps] = work?.plannedSteps == null || job.endedAtS === null ? [job.step, job.steps] : [work.steps, work.plannedSteps];
+    const { steps, totalSteps } = jobProgressOf(job);
     return [
       finishFigure(job),
-      { name: 'Steps', value: integer(step), note: steps === 0 || isEndless(steps) ? undefined : `of ${integer(steps)}` },
+      { name: 'Steps', value: integer(steps), note: totalSteps ? `of ${integer(totalSteps)}` : undefined },
       ...(work?.epochs == null ? [] : [{ name: work.isEpochEstimated ? 'Epochs, estimated' : 'Epochs', value: epochsFigure(work.epochs), note: work.plannedEpochs === null ? undefined : `of ${epochsFigure(work.plannedEpochs)}` }]),
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh), quality: job.energyQuality },
@@ -75,7 +76,7 @@
     {/if}
     {#if job.comparison}<p>{job.comparison.text}</p>{/if}
     {#if job.endedAtS === null}
-      {#if job.steps > 0 && !isEndless(job.steps)}<progress aria-label="Steps" max={job.steps} value={job.step}></progress>{/if}
+      {#if job.steps > 0 && !isEndless(job.steps)}<progress aria-label="Steps" value={progressFraction(jobProgressOf(job))}></progress>{/if}
       <p class="muted small">
         Deadline: <time title={utcOf(job.deadlineS)}>{dateOf(job.deadlineS)}</time>. You can close this page.
       </p>

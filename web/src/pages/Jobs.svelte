@@ -1,7 +1,7 @@
 <script lang="ts">
+  import { jobProgressOf, progressText } from '../../../src/api-schemas/progress.ts';
   import type { JobList } from '../../../src/api-schemas/community.ts';
-  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
-  import { integer } from '../../../src/util/format.ts';
+  import { integer, lossFigure } from '../../../src/util/format.ts';
   import { queryOf } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';
   import { router } from '../data/router.svelte.ts';
@@ -50,8 +50,8 @@
           {#if job.state !== 'succeeded'}<p class="small muted"><Message text={job.error?.what ?? reasonOf(job)} /></p>{/if}
         </div>
         <dl>
-          <div><dt>Steps</dt><dd>{integer(job.step)}{job.steps === 0 || isEndless(job.steps) ? '' : ` of ${integer(job.steps)}`}</dd></div>
-          <div><dt>Loss</dt><dd>{job.validationLoss?.toFixed(3) ?? '–'}</dd></div>
+          <div><dt>Steps</dt><dd>{job.steps === 0 ? 0 : progressText(jobProgressOf(job)).replace('step ', '')}</dd></div>
+          <div><dt>Loss</dt><dd>{job.validationLoss == null ? '–' : lossFigure(job.validationLoss)}</dd></div>
           {#if job.budgetMicro !== null}<div><dt>Credits spent</dt><dd>{credits(job.spentMicro)}</dd></div>{/if}
         </dl>
       </li>

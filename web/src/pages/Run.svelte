@@ -1,4 +1,6 @@
 <script lang="ts">
+  import { lossFigure } from '../../../src/util/format.ts';
+  import { progressIn, runStepUnit } from '../../../src/api-schemas/progress.ts';
   import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
@@ -59,10 +61,10 @@
       run.heldOutReward !== undefined
         ? { name: 'Held-out reward', value: run.heldOutReward?.toFixed(3) ?? '–', note: 'mean over greedy completions' }
         : loss === null && trainingLoss !== null
-        ? { name: 'Training loss', value: trainingLoss.toFixed(3), note: isAlone ? 'no validation loss' : 'mean over islands; no validation loss' }
+        ? { name: 'Training loss', value: lossFigure(trainingLoss), note: isAlone ? 'no validation loss' : 'mean over islands; no validation loss' }
         : {
             name: 'Validation loss',
-            value: loss?.toFixed(3) ?? '–',
+            value: loss == null ? '–' : lossFigure(loss),
             note:
               loss === null
                 ? isSimulated ? 'a simulation trains no model' : 'not evaluated yet'
@@ -74,7 +76,7 @@
                     ? `perplexity ${perplexity.toFixed(1)}`
                     : undefined,
           },
-      { name: UNITS[run.unit], value: compact(run.tokens), note: run.tokensPerS === null ? undefined : `${compact(run.tokensPerS)} per second` },
+      { name: UNITS[run.unit], value: compact(progressIn(run).tokens), note: run.tokensPerS === null ? undefined : `${compact(run.tokensPerS)} per second` },
       { name: isSimulated ? 'Simulated time' : 'Time', value: duration(run.wallS), note: isAlone ? undefined : run.merges === 1 ? '1 merge' : `${integer(run.merges)} merges` },
       ...(energy === null
         ? []
@@ -97,7 +99,7 @@
   {#if run.energyBasis !== undefined}<p class="muted small">{run.energyBasis}</p>{/if}
   {#if page.over}<Outcome {name} {run} {page} />{/if}
   <Scores {run} />
-  {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
+  {#if model?.input}<TryIt run={run.run} stepUnit={runStepUnit(run)} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 
   {#if run.heldOutReward !== undefined}
     {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} {showsEmissions} />{/await}
@@ -136,6 +138,6 @@
   {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   {#if verification.data}<Verification run={run.run} verification={verification.data} />{/if}
   <!-- Before and after has the sample of a finished run. -->
-  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} minSamples={run.state === 'finished' && run.validationLoss !== null ? 2 : 1} />{/if}
+  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} stepUnit={runStepUnit(run)} checkpoints={checkpoints.data} minSamples={run.state === 'finished' && run.validationLoss !== null ? 2 : 1} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={isAlone ? undefined : run.strategy} />
 {/if}

@@ -1,9 +1,10 @@
 <script lang="ts">
+  import { lossFigure } from '../../../src/util/format.ts';
+  import { progressIn } from '../../../src/api-schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { RunLine } from '../../../src/api-schemas/runs.ts';
   import { tenantOfRun } from '../../../src/host/auth/visitor.ts';
   import { shownRunState } from '../../../src/report/state-text.ts';
-  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Sparkline from '../charts/Sparkline.svelte';
   import { get, hasSignInFailed } from '../data/api.ts';
@@ -97,9 +98,9 @@
         </div>
         <div class="curve"><Sparkline values={run.losses} /></div>
         <dl class="numbers">
-          <div><dt>{run.validationLoss === null && run.trainingLoss !== null ? 'Training loss' : 'Loss'}</dt><dd>{(run.validationLoss ?? run.trainingLoss)?.toFixed(3) ?? '–'}</dd></div>
-          <div><dt>Steps</dt><dd>{integer(run.trainedStep ?? run.runStep)}{#if !isOver(run.state) && !isEndless(run.steps)}{' '}<span class="muted">of {integer(run.steps)}</span>{/if}</dd></div>
-          <div><dt>{UNITS[run.unit]}</dt><dd>{compact(run.tokens)}</dd></div>
+          <div><dt>{run.validationLoss === null && run.trainingLoss !== null ? 'Training loss' : 'Loss'}</dt><dd>{(run.validationLoss ?? run.trainingLoss) === null ? '–' : lossFigure(run.validationLoss ?? run.trainingLoss!)}</dd></div>
+          <div><dt>Steps</dt><dd>{integer(progressIn(run).steps)}{#if !isOver(run.state) && progressIn(run).totalSteps !== null}{' '}<span class="muted">of {integer(progressIn(run).totalSteps!)}</span>{/if}</dd></div>
+          <div><dt>{UNITS[run.unit]}</dt><dd>{compact(progressIn(run).tokens)}</dd></div>
           <div><dt>Energy</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd>{@render mark(run)}</div>
           <div><dt>Emissions</dt><dd title={shownEmissions(run)?.method}>{run.gCO2e === null ? '–' : gramsCO2e(shownEmissions(run)!.gCO2e)}</dd>{@render mark(run)}</div>
         </dl>

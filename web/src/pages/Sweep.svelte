@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { lossFigure } from '../../../src/util/format.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api-schemas/sweeps.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
@@ -131,7 +132,7 @@
           {#each trials as trial (trial.id)}
             <tr class:best={trial === best}>
               <th scope="row"><a href="/jobs/{encodeURIComponent(trial.id)}">{trial.name}</a></th>
-              <td class="number">{trial.validationLoss?.toFixed(4) ?? '–'}</td>
+              <td class="number">{trial.validationLoss == null ? '–' : lossFigure(trial.validationLoss, 4)}</td>
               {#each keys as key (key)}<td class="number">{shown(trial.values[key])}</td>{/each}
               <td><div class="state"><State state={trial.state} /> {#if trial.state === 'stopped'}<span class="small muted">{STOPS[trial.status.reason] ?? ''}</span>{/if}</div></td>
               <td class="number">{integer(trial.step)}{trial.steps === 0 || isEndless(trial.steps) ? '' : ` of ${integer(trial.steps)}`}</td>

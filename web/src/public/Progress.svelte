@@ -1,6 +1,7 @@
 <script lang="ts">
+  import { progressText } from '../../../src/api-schemas/progress.ts';
   import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
-  import { roughly } from '../../../src/util/format.ts';
+  import { lossFigure, roughly } from '../../../src/util/format.ts';
   import { compact, emissionsText, integer, percent, UNITS, watthours } from '../charts/curves.ts';
   import { dateOf } from '../data/text.ts';
   import Figures from '../design/Figures.svelte';
@@ -10,7 +11,7 @@
   const leftS = $derived(view.endsAtS === null || view.state !== 'training' ? 0 : view.endsAtS - Date.now() / 1000);
   const facts = $derived(
     [
-      `Step ${integer(view.runStep)}${view.steps === null ? '' : ` of ${integer(view.steps)}`}`,
+      progressText(view.progress ?? { steps: view.runStep, totalSteps: view.steps }).replace('step', 'Step'),
       view.startedAtS !== null && `started ${dateOf(view.startedAtS)}`,
       leftS > 0 && `about ${roughly(leftS)} left`,
     ].filter(Boolean),
@@ -18,7 +19,7 @@
   const figures = $derived([
     ...(view.parameters === null ? [] : [{ name: 'Parameters', value: compact(view.parameters), note: view.base === null ? undefined : `from ${view.base}` }]),
     ...(tokens === null ? [] : [{ name: `${UNITS[unit]} merged`, value: compact(tokens), note: tokensPerS ? `${compact(tokensPerS)} a second` : undefined }]),
-    { name: 'Validation loss', value: view.validationLoss?.toFixed(3) ?? '–', note: view.isLossUnconfirmed ? 'unconfirmed: measured by one island' : undefined },
+    { name: 'Validation loss', value: view.validationLoss == null ? '–' : lossFigure(view.validationLoss), note: view.isLossUnconfirmed ? 'unconfirmed: measured by one island' : undefined },
     { name: 'Islands training', value: integer(view.trainingIslands) },
     ...(energy === null
       ? []

@@ -20,13 +20,18 @@ export interface TrainedWork extends MergedWork {
   };
 }
 
+const fragmentsOf = (state: RunState): number => state.fragments.filter(({ isMomentum }) => isMomentum !== true).length;
+
+/** The earliest versions did not count steps. Every shard is then assumed to have kept up with the run. */
+export const mergedStepsOf = (state: RunState): number =>
+  state.mergedSteps === undefined
+    ? runStepOf(state) * state.islands.byShard.size
+    : Math.round(state.mergedSteps / fragmentsOf(state));
+
 /** Linear in the number of islands. */
 export function trainedWorkOf(state: RunState): TrainedWork {
-  const { work, mergedSteps, mergedTokens, mergedByIsland = emptyMap } = state;
-  const fragments = state.fragments.filter(({ isMomentum }) => isMomentum !== true).length;
-  // The earliest versions did not count steps. Every shard is then assumed to have kept up with the run.
-  const steps =
-    mergedSteps === undefined ? runStepOf(state) * state.islands.byShard.size : Math.round(mergedSteps / fragments);
+  const { work, mergedTokens, mergedByIsland = emptyMap } = state;
+  const [fragments, steps] = [fragmentsOf(state), mergedStepsOf(state)];
   const islands = entriesOf<MergedWork>(mergedByIsland).map(([name, own]) => ({
     name,
     steps: Math.round(own.steps / fragments),

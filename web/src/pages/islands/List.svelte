@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { contributionOf } from '../../../../src/api-schemas/progress.ts';
   import { untrack } from 'svelte';
   import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/api-schemas/islands.ts';
   import { compact, integer, UNITS, watthours } from '../../charts/curves.ts';
@@ -146,7 +147,7 @@
               </span>
               <span role="cell" class="standing"><State state={island.standing.state} reason={island.standing.reason} /></span>
               <span role="cell">{#if throughputOf(island) !== null}{compact(throughputOf(island)!)}{' '}<span class="unit">per second</span>{:else}<span class="empty">–</span>{/if}</span>
-              <span role="cell">{shareText(island.share)}{' '}<span class="unit">of the work</span></span>
+              <span role="cell">{shareText(contributionOf(island).share)}{' '}<span class="unit">of the work</span></span>
               <span role="cell" class="energy">{watthours(island.energy.totalWh)}<Sources wh={island.energy.computeWh} small /></span>
             {:else}
               <span role="cell" class="muted">…</span>

@@ -1,13 +1,13 @@
 <script lang="ts">
   import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
   import { splitSample } from '../../../../src/api-schemas/sample-text.ts';
-  import { integer, percent } from '../../../../src/util/format.ts';
+  import { integer, lossFigure, percent } from '../../../../src/util/format.ts';
 
   /** Held-out scores and a sample text, of the initial and the trained model. */
   const { quality, isFinal, savedStep, isSampleOpen = false }: { quality: RunQuality; isFinal: boolean; savedStep: number | undefined; isSampleOpen?: boolean } = $props();
   const sample = $derived(quality.sample && splitSample(quality.sample, quality.sample.prompt));
   const heading = $props.id();
-  const decimals = (value: number): string => (value < 100 ? value.toFixed(3) : value < 1e7 ? integer(Math.round(value)) : value.toExponential(1));
+  const decimals = (value: number): string => (value < 100 ? lossFigure(value) : value < 1e7 ? integer(Math.round(value)) : value.toExponential(1));
   const METRICS = {
     loss: { name: 'Validation loss', better: 'lower', text: decimals },
     perplexity: { name: 'Perplexity', better: 'lower', text: decimals },

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
   import type { JobQuote } from '../../../../src/api-schemas/community.ts';
-  import { againstOneMachine, roundedCostRange, verificationText, waitingText } from '../../../../src/api-schemas/quote-text.ts';
+  import { againstOneMachine, roundedCostRange, verificationText, verificationTitle, waitingText } from '../../../../src/api-schemas/quote-text.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { count } from '../../../../src/util/format.ts';
   import { emissionsText, gramsCO2e, watthours } from '../../charts/curves.ts';
@@ -77,7 +77,7 @@
   {/if}
   {#if quote.verification !== undefined}
     <details class="small" open={!quote.verification.isVerified}>
-      <summary>The machines' work is {quote.verification.isVerified ? 'checked' : 'not checked'}</summary>
+      <summary>{verificationTitle(quote.verification)}</summary>
       <p><Message text={verificationText(quote.verification)} /></p>
     </details>
   {/if}

@@ -1,9 +1,9 @@
 <script lang="ts">
+  import { progressFraction, progressIn, progressText } from '../../../../src/api-schemas/progress.ts';
   import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { tenantOfRun } from '../../../../src/host/auth/visitor.ts';
   import { shownRunState } from '../../../../src/report/state-text.ts';
-  import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
   import { asSentence, dateOf, upcomingTime, utcOf } from '../../data/text.ts';
   import Fix from '../../design/Fix.svelte';
   import Headline from '../../design/Headline.svelte';
@@ -19,7 +19,7 @@
   /** The run's status, progress, downloads and available commands. */
   const { run, formats, canTry, changed }: { run: Run; formats: readonly DownloadFormat[]; canTry: boolean; changed: () => void } = $props();
   const over = $derived(isOver(run.state));
-  const step = $derived(run.trainedStep ?? run.runStep);
+  const progress = $derived(progressIn(run));
   /** A job's run is stopped on purpose, as by its sweep or its budget, and only the job knows why. */
   const isStoppedJob = $derived(run.state === 'interrupted' && tenantOfRun(run.run) !== undefined);
   const shownState = $derived(isStoppedJob ? 'stopped' : shownRunState(run.state, run.islands.training));
@@ -40,13 +40,13 @@
   <Headline text={headline} />
   {#if over && run.comparison !== undefined}<p>{run.comparison}</p>{/if}
   {#if !over}
-    {#if !isEndless(run.steps)}
-      <div class="progress" role="progressbar" aria-label="Steps" aria-valuemin="0" aria-valuemax={run.steps} aria-valuenow={step}>
-        <i style:width="{(100 * step) / Math.max(1, run.steps)}%"></i>
+    {#if progress.totalSteps !== null}
+      <div class="progress" role="progressbar" aria-label="Steps" aria-valuemin="0" aria-valuemax={progress.totalSteps} aria-valuenow={progress.steps}>
+        <i style:width="{100 * progressFraction(progress)!}%"></i>
       </div>
     {/if}
     <p class="muted small">
-      {asSentence(stepText(step, run.steps)).replace(/\.$/, '')}{#if run.endsAtS !== null}, ends at about <time title={utcOf(run.endsAtS)}>{upcomingTime(run.endsAtS)}</time>{/if}
+      {asSentence(progressText(progress)).replace(/\.$/, '')}{#if run.endsAtS !== null}, ends at about <time title={utcOf(run.endsAtS)}>{upcomingTime(run.endsAtS)}</time>{/if}
     </p>
   {/if}
   {#if run.state !== 'finished' && next !== undefined && !headline.includes(next)}<p><Message text={asSentence(next)} /></p>{/if}

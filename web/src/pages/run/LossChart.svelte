@@ -1,4 +1,6 @@
 <script lang="ts">
+  import { lossFigure } from '../../../../src/util/format.ts';
+  import { progressIn, runStepUnit } from '../../../../src/api-schemas/progress.ts';
   import type { Curve } from '../../../../src/api-schemas/history.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
@@ -42,7 +44,7 @@
   };
   const isAtCursor = $derived(row !== null && row < rows.length);
   const at = $derived(isAtCursor ? row! : rows.length - 1);
-  const figure = (value: number | null) => (value === null ? '–' : value.toFixed(value < 100 ? 3 : 1));
+  const figure = (value: number | null) => (value === null ? '–' : lossFigure(value, value < 100 ? 3 : 1));
   const latestLoss = $derived(perplexity ? run.perplexity : run.validationLoss);
   const readings = $derived([
     [`Validation ${name.toLowerCase()}`, figure(isAtCursor ? last(validation, at) : latestLoss)],
@@ -50,11 +52,11 @@
   ]);
   const spent = $derived.by(() => {
     // Without a cursor, the page's figures have the other totals.
-    if (!isAtCursor) return [[axes.step.name, integer(run.trainedStep ?? run.runStep), 'step'] as const];
+    if (!isAtCursor) return [[axes.step.name, integer(progressIn(run).steps), 'step'] as const];
     // The curve's emissions are location-based, so they would contradict a page whose figure is marginal.
     return X_AXES.filter((one) => known[one] && !(one === 'carbon' && run.emissions?.method === 'marginal')).map((one) => {
       const value = last(axes[one].values(curve), rows[at] ?? -1);
-      return [axes[one].name, value === null ? '–' : axes[one].format(value, curve), one] as const;
+      return [`${axes[one].name}${one === 'step' ? runStepUnit(run) : ''}`, value === null ? '–' : axes[one].format(value, curve), one] as const;
     });
   });
   const description = $derived.by(() => {
@@ -106,7 +108,7 @@
   {#key against}<Lines {x} {lines} {log} {formatX} {formatY} height={340} group="run" over={(to) => (row = to)} />{/key}
 </Chart>
 {#if known.step !== true && nextMergeStep !== null && !run.isSingleMachine}
-  <p class="muted first">The first merge is at step {nextMergeStep}. The merged model's validation loss and the steps axis are available from then on.</p>
+  <p class="muted first">The first merge is at step {nextMergeStep}{runStepUnit(run)}. The merged model's validation loss and the steps axis are available from then on.</p>
 {/if}
 
 <style>

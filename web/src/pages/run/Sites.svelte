@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { lossFigure } from '../../../../src/util/format.ts';
   import type { Site } from '../../../../src/api-schemas/islands.ts';
   import { integer } from '../../charts/curves.ts';
   import Scroll from '../../design/Scroll.svelte';
@@ -17,7 +18,7 @@
   const examples = $derived(sites.reduce((sum, { last }) => sum + last.examples, 0));
   const mean = $derived(sites.reduce((sum, { last }) => sum + (last.accuracy ?? 0) * last.examples, 0) / examples);
   const percent = (share: number | null | undefined): string => (share == null ? '–' : `${(100 * share).toFixed(1)} %`);
-  const loss = (value: number | undefined): string => value?.toFixed(3) ?? '–';
+  const loss = (value: number | undefined): string => (value == null ? '–' : lossFigure(value));
   /** With few examples a gap can be noise, so it must also exceed two standard errors. */
   const behind = ({ accuracy, examples }: Site['last']): number =>
     accuracy === null ? 0 : mean - accuracy > Math.max(MIN_ACCURACY_GAP, 2 * Math.sqrt((mean * (1 - mean)) / examples)) ? mean - accuracy : 0;

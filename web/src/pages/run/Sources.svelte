@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
   import { epochsText } from '../../../../src/api-schemas/source-text.ts';
-  import { percent } from '../../../../src/util/format.ts';
+  import { lossFigure, percent } from '../../../../src/util/format.ts';
   import Chart from '../../charts/Chart.svelte';
   import { compact, integer } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';
@@ -35,7 +35,7 @@
   );
   const lines = $derived<readonly Line[]>(curves.slice(0, STYLES.length).map((curve, i) => ({ ...curve, ...STYLES[i]! })));
   const formatY = (value: number): string => String(Number(value.toPrecision(4)));
-  const loss = (value: number | null): string => value?.toFixed(3) ?? '–';
+  const loss = (value: number | null): string => (value === null ? '–' : lossFigure(value));
   const description = $derived(sources.map(({ name, validationLoss: { before, after } }) => `${name} went from ${loss(before)} to ${loss(after)}.`).join(' '));
   const columns = $derived([{ name: 'Step', values: x, format: integer }, ...curves.map((curve) => ({ ...curve, format: formatY }))]);
 </script>

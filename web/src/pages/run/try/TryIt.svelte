@@ -9,7 +9,7 @@
   import TryText from './TryText.svelte';
 
   /** Runs the model on the visitor's own input, during and after training. */
-  const { run, startedAtS, input, trained }: { run: string; startedAtS: number | null; input: NonNullable<Inference['input']>; trained: Inference['trained'] } = $props();
+  const { run, stepUnit = '', startedAtS, input, trained }: { run: string; stepUnit?: string; startedAtS: number | null; input: NonNullable<Inference['input']>; trained: Inference['trained'] } = $props();
   keepFor(untrack(() => `${run} ${startedAtS}`));
   const id = $props.id();
 </script>
@@ -18,7 +18,7 @@
   <header>
     <h2 {id}>Try it</h2>
     <p class="muted small">
-      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(trained.runStep)}.{:else}The checkpoint of step {integer(trained.runStep)}. Training has priority, so answers may be slow.{/if}
+      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(trained.runStep)}{stepUnit}.{:else}The checkpoint of step {integer(trained.runStep)}{stepUnit}. Training has priority, so answers may be slow.{/if}
     </p>
   </header>
   {#if input.kind === 'table'}

@@ -1,0 +1,67 @@
+/** A run's progress as one number. The terminal, the pages and the summary all take it from here. */
+import { isEndless } from '../protocol/run-file/endless.ts';
+import { integer } from '../util/format.ts';
+import type { HostedJob } from './community.ts';
+import type { IslandView } from './islands.ts';
+import type { RunLine } from './runs.ts';
+import type { Progress, Work } from './work.ts';
+
+export interface StepCounts {
+  /** The run's step and its last one, which count per planned island. */
+  readonly runStep: number;
+  readonly steps: number;
+  /** Absent in reinforcement learning and federated analytics, and if an earlier version kept the count. */
+  readonly work?: Pick<Work, 'steps' | 'plannedSteps'> | undefined;
+  /** Only for a single machine, which keeps its steps when it is stopped between two merges. */
+  readonly trainedStep?: number | undefined;
+}
+
+interface EndedCounts extends Pick<StepCounts, 'work'> {
+  readonly islands: number;
+  /** The run's step. */
+  readonly steps: number;
+  readonly checkpointStep?: number | undefined;
+}
+
+/** The merged steps of all islands together, of the run's total. Lost and undone steps do not count. */
+export function progressOf({ runStep, steps, work, trainedStep = runStep }: StepCounts): Progress {
+  const done = (work?.steps ?? runStep) + Math.max(0, trainedStep - runStep);
+  const planned = work === undefined ? (isEndless(steps) ? null : steps) : work.plannedSteps;
+  if (planned === null || done < planned) return { steps: done, totalSteps: planned };
+  // More islands than planned, each with steps of its own, pass the plan before the run ends.
+  return { steps: done, totalSteps: done + Math.max(0, steps - Math.max(runStep, trainedStep)) };
+}
+
+/** The progress of an ended run. */
+export const summaryProgressOf = ({ islands, steps, checkpointStep, work }: EndedCounts): Progress =>
+  progressOf({ runStep: steps, steps, work, trainedStep: islands === 1 ? checkpointStep : undefined });
+
+/** A job that was extended keeps the plan of its last session in `work` until it trains again. */
+export function jobProgressOf({ step, steps, work }: Pick<HostedJob, 'step' | 'steps' | 'work'>): Progress {
+  const isCurrent = work !== undefined && (work.plannedSteps ?? steps) >= steps;
+  return progressOf({ runStep: step, steps, work: isCurrent ? work : undefined });
+}
+
+/** `step 32 of 60`, or `step 32` without a step limit. */
+export const progressText = ({ steps, totalSteps }: Progress): string =>
+  `step ${integer(steps)}${totalSteps === null ? '' : ` of ${integer(totalSteps)}`}`;
+
+/** From 0 to 1; null without a step limit. */
+export const progressFraction = ({ steps, totalSteps }: Progress): number | null =>
+  totalSteps === null ? null : steps / Math.max(1, totalSteps);
+
+/** Hosts of earlier versions send no `progress`. */
+export const progressIn = (line: Pick<RunLine, 'progress' | 'runStep' | 'steps' | 'tokens'>) =>
+  line.progress ?? { ...progressOf({ runStep: line.runStep, steps: line.steps }), tokens: line.tokens };
+
+/** An island's part of the model, or of the computed work where the host does not know that. */
+export const contributionOf = ({ merged, step, tokens, share }: IslandView): NonNullable<IslandView['merged']> =>
+  merged ?? { steps: step, tokens, share };
+
+/** Checkpoints and validations have the run's step, which needs this label where it is not the count of `progress`. */
+export const runStepUnit = (line: Pick<RunLine, 'progress' | 'runStep' | 'steps'>): string => {
+  const { steps = line.runStep, totalSteps = line.steps } = line.progress ?? {};
+  return (totalSteps === null ? steps >= 2 * line.runStep && steps > 0 : totalSteps !== line.steps)
+    ? ' per island'
+    : '';
+};

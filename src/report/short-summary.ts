@@ -2,16 +2,17 @@
 
 import path from 'node:path';
 import pc from 'picocolors';
+import { summaryProgressOf } from '../api-schemas/progress.ts';
 import { splitSample } from '../api-schemas/sample-text.ts';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
-import { epochsText, runStepsText, shortfallText } from '../api-schemas/work-text.ts';
+import { epochsText, shortfallText } from '../api-schemas/work-text.ts';
 import { errorText, scoreText as metricText, shareText } from '../model-metrics/format.ts';
 import type { ModelMetrics } from '../model-metrics/metrics.ts';
 import { multiLabelText, shortName } from '../model-metrics/text.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
-import { abbreviatedList, bytes, count, duration, integer } from '../util/format.ts';
+import { abbreviatedList, bytes, count, duration, integer, lossFigure } from '../util/format.ts';
 import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { rowsOf, truncated, wrapped } from '../util/terminal-width.ts';
@@ -112,14 +113,12 @@ const when = <T>(condition: boolean, value: T): readonly T[] => (condition ? [va
 function scopeOf(s: Summary): readonly string[] {
   const { islands, work, checkpointStep } = s;
   if (s.answer !== undefined || (s.steps === 0 && checkpointStep === undefined)) return [duration(s.wallS)];
-  const steps = islands > 1 ? runStepsText(s) : count(work?.steps ?? s.steps, 'step');
-  // A checkpoint's step is that of each island, and the planned steps are those of all.
-  const planned = s.status === 'finished' || (islands > 1 && checkpointStep !== undefined) ? null : work?.plannedSteps;
-  const reached = checkpointStep === undefined ? steps : count(checkpointStep, 'step');
+  const { steps } = summaryProgressOf(s);
+  const planned = s.status === 'finished' ? null : work?.plannedSteps;
   const epochs = islands > 1 || s.status !== 'finished' ? null : (work?.epochs ?? null);
   return [
     ...when(islands > 1, count(islands, 'island')),
-    planned == null ? reached : `${integer(checkpointStep ?? work!.steps)} of ${count(planned, 'step')}`,
+    planned == null ? count(steps, 'step') : `${integer(steps)} of ${count(planned, 'step')}`,
     ...(epochs === null ? [] : [`${work!.isEpochEstimated ? 'about ' : ''}${epochsText(epochs)}`]),
     duration(s.wallS),
   ];
@@ -162,7 +161,7 @@ function resultFacts(s: Summary): readonly Fact[] {
   }
   const { name, before, after } = headlineOf(s);
   const { second } = qualityOf(s);
-  const loss = (value: number | null): string => value?.toFixed(4) ?? '–';
+  const loss = (value: number | null): string => (value == null ? '–' : lossFigure(value, 4));
   const note = s.isLossUnconfirmed ? undefined : s.lossNotice;
   const savedStep = s.best?.step ?? s.diverged?.keptStep ?? s.steps;
   const isLast = savedStep === (s.checkpointStep ?? s.steps);

@@ -10,7 +10,7 @@ import { coverageText, runStepsText, shortfallText, workText } from '../api-sche
 import { metricFacts } from '../model-metrics/text.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
-import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
+import { bytes, compact, count, duration, gramsCO2e, integer, lossFigure, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { energyAccountingLines } from './energy-text.ts';
 import {
@@ -36,7 +36,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
   const perIsland = (total: number): string => duration(total / Math.max(1, s.islands));
   const fact = (name: string, text: string): string => `  ${dim(name.padEnd(18))}${text}`;
   const change = (before: string, after: string): string => `${before} → ${bold(after)}`;
-  const loss = (value: number | null): string => value?.toFixed(4) ?? '–';
+  const loss = (value: number | null): string => (value == null ? '–' : lossFigure(value, 4));
   // A run of `heliotrope simulate` counts tokens but has no loss and no model.
   const hasModel = s.simulated === undefined;
   const { unit, second } = hasModel ? qualityOf(s) : { unit: 'tokens', second: null };

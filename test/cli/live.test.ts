@@ -72,11 +72,35 @@ it('shows the stand-in for a loss that is not finite as NaN, and says why an isl
   expect(written).toMatch(/loss +NaN.*a is suspended: its training diverged/s);
 });
 
+it('counts the merged steps of all islands, and not those of an island that was killed', () => {
+  const lines: string[] = [];
+  const length = {
+    steps: 30,
+    fromStep: 0,
+    unit: 'tokens',
+    sharedAmong: 2,
+    work: { steps: 0, plannedSteps: 60 },
+  } as const;
+  const display = new ProgressDisplay({ write: (text: string) => lines.push(text) } as never, length, {});
+  const records = [
+    ...['a', 'b'].map((island) => ({ kind: 'island', island, status: 'training', reason: 'ready' })),
+    { kind: 'merge', runStep: 11, contributions: [], missing: [], mergedSteps: 23 },
+    { kind: 'progress', island: 'b', progress: { ...NO_PROGRESS, step: 19 } },
+    { kind: 'island', island: 'b', status: 'gone', reason: 'connection-lost' },
+    { kind: 'evaluation', runStep: 11, loss: 0.00015 },
+  ];
+  for (const record of records) display.take({ ...record, atS: 1 } as never);
+  expect(lines.at(-1)).toMatch(/ step 23 of 60 \(38 %\) · last validation loss 0\.00015\n$/);
+});
+
 describe('redirected output within one long round', () => {
   /** The times at which a line is printed, for one step every ten seconds. */
   function printedAtS(steps: number): number[] {
     const times: number[] = [];
-    const out = { write: (text: string) => times.push(10 * Number(/step (\d+) of/.exec(text)?.[1])) };
+    const out = {
+      write: (text: string) =>
+        times.push(10 * Number(/step 0 of .* ([\d,]+) steps to merge/.exec(text)?.[1]?.replace(',', ''))),
+    };
     const display = new ProgressDisplay(out as never, { steps, fromStep: 0, unit: 'tokens' }, {});
     display.take({ kind: 'island', island: 'a', status: 'training', reason: 'ready', atS: 0 });
     for (let step = 1; step <= steps; step++)

@@ -101,10 +101,10 @@ describe('a run in simulated homes of an earlier version', () => {
   });
 });
 
-it("the list of runs shows a checkpoint's step, and islands only if a run has several", async () => {
+it("the list of runs shows one machine's checkpoint step, and islands only if a run has several", async () => {
   const { parent, old, write } = simulated();
   const listed = async (islands: number) => {
-    write('summary.json', { ...old, status: 'interrupted', islands, steps: 0, checkpointStep: 3 });
+    write('summary.json', { ...old, status: 'interrupted', islands, steps: 0, checkpointStep: 3, work: undefined });
     const out = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
     onTestFinished(() => out.mockRestore());
     out.mockClear();
@@ -118,7 +118,7 @@ it("the list of runs shows a checkpoint's step, and islands only if a run has se
   const [heading, row] = await listed(2);
   expect(heading).toMatch(/^ +run +status +loss +islands +steps +exchanged +time\n$/);
   expect(heading!.length).toBeLessThanOrEqual(80);
-  expect(row).toMatch(/ lab +interrupted +– +2 +3 /);
+  expect(row).toMatch(/ lab +interrupted +– +2 +0 /);
 });
 
 it('a run list from a host of an earlier version, without the field, is still valid', async () => {

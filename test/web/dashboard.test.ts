@@ -73,7 +73,9 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(await chart.getByRole('img').getAttribute('aria-label')).toContain(`to ${loss}`);
     // The chart's side panel has the headline loss, and nothing about a finished run is called live.
     const panel = (name: string) => chart.locator('dl div', { hasText: name }).first().locator('dd').textContent();
-    expect([await panel('Validation loss'), await panel('Steps')]).toEqual([loss, '40']);
+    expect([await panel('Validation loss'), await panel('Steps')]).toEqual([loss, '80']);
+    const { islands } = await dashboard.ask<{ islands: { merged: { steps: number } }[] }>('/v1/runs/second/islands');
+    expect(islands.reduce((sum, { merged }) => sum + merged.steps, 0)).toBe(80);
     expect(await page.textContent('h1')).toContain(loss);
     expect(await chart.locator('dl').textContent()).not.toMatch(/Tokens|Energy|Cost|unknown/);
     await page.locator('.chip', { hasText: 'connected' }).waitFor();

@@ -17,7 +17,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { describeRecord, hasScheduleAdvice } from '../../report/describe-record.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
-import { byName, bytes, duration, integer, lossFigure, percent, roughly } from '../../util/format.ts';
+import { byName, bytes, count, duration, integer, lossFigure, percent, roughly } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
 import { rowsOf } from '../../util/terminal-width.ts';
 import { reportsToParent } from '../common/context.ts';
@@ -213,6 +213,10 @@ export class ProgressDisplay {
           ? `validation loss ${lossFigure(loss.loss, 4)} at step ${loss.runStep}`
           : `last validation loss ${lossFigure(loss.loss, 4)}`),
       loss === undefined && !this.#live && this.#detail === 'one-machine' ? this.#ownLoss() : undefined,
+      // A log has no table that shows the islands at work between two merges.
+      this.#live || this.#detail === 'one-machine' || view.unmergedSteps === 0
+        ? undefined
+        : `${count(view.unmergedSteps, 'step')} to merge`,
       left === null || fraction === 1 ? undefined : `${left < 60 ? 'under' : 'about'} ${roughly(left)} left`,
     ]
       .filter((part) => part !== undefined)

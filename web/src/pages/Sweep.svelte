@@ -46,7 +46,7 @@
 
   const sentence = $derived.by(() => {
     if (best === undefined) return `${sweep?.name}: ${ended} of ${trials.length} trials have ended.`;
-    return `${best.name} is the best trial${sweep?.endedAtS === null ? ' so far' : ''}, with a validation loss of ${best.validationLoss?.toFixed(3)}.`;
+    return `${best.name} is the best trial${sweep?.endedAtS === null ? ' so far' : ''}, with a validation loss of ${lossFigure(best.validationLoss!)}.`;
   });
 
   const drawn = $derived.by(() => {

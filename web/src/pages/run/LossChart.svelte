@@ -82,7 +82,7 @@
       <Choice
         label="X axis"
         value={against}
-        options={X_AXES.map((value) => ({ value, name: axes[value].name.toLowerCase(), missing: known[value] ? undefined : axes[value].missing }))}
+        options={X_AXES.map((value) => ({ value, name: axes[value].name.toLowerCase() + (value === 'step' ? runStepUnit(run) : ''), missing: known[value] ? undefined : axes[value].missing }))}
         choose={(value) => router.set({ against: value === 'step' ? null : value })}
       />
     </div>

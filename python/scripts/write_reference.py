@@ -16,7 +16,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/reference/python.md"
-MAX_WORDS = 1_250
+MAX_WORDS = 1_330
 
 INTRODUCTION = """\
 # Python API

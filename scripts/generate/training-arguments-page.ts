@@ -1,5 +1,11 @@
 /** The page that maps the settings of transformers, TRL and PEFT to run-file keys. */
-import { CUSTOMARY_SETTINGS, FOREIGN_SETTINGS, type ForeignSetting } from '../../src/config/training-arguments.ts';
+import {
+  CUSTOMARY_SETTINGS,
+  FOREIGN_SETTINGS,
+  type ForeignSetting,
+  type PythonRule,
+  UNUSED_SETTINGS,
+} from '../../src/config/training-arguments.ts';
 import { code, page, table, wrap } from './markdown.ts';
 
 const EXAMPLE = `\`\`\`yaml
@@ -19,16 +25,32 @@ inner:
 stop: { epochs: 3 } # num_train_epochs=3
 \`\`\``;
 
+function inPython({ combined, isSame, unused, values }: PythonRule): string {
+  if (unused !== undefined) return 'Not used';
+  return combined ?? (isSame ? 'Yes' : values === undefined ? 'No' : valuesOf(Object.keys(values)));
+}
+
+function valuesOf(texts: readonly string[]): string {
+  if (texts.includes('true') && texts.includes('false')) return 'Yes';
+  const shown = texts.filter((text) => !/^\[|\.0$/.test(text));
+  return shown.map((text) => code(text.replace(/^[tf](?=rue$|alse$)/, (first) => first.toUpperCase()))).join(', ');
+}
+
 const settingsTable = (settings: readonly ForeignSetting[]): string =>
   table(
-    ['Setting', 'Run-file key', 'Notes'],
-    settings.map(({ name, key, note = '' }) => [code(name), key === undefined ? 'none' : code(key), note]),
+    ['Setting', 'Run-file key', 'In Python', 'Notes on the key'],
+    settings.map(({ name, key, note = '', python = {} }) => [
+      code(name),
+      key === undefined ? 'none' : code(key),
+      inPython(python),
+      note,
+    ]),
   );
 
 export const trainingArgumentsPage = (): string =>
   page('From TrainingArguments to a run file', 'src/config/training-arguments.ts', [
     wrap(
-      'This page maps the settings of transformers, TRL and PEFT to the keys of a [run file](run-file.md). A run file does not accept these names, because several differ in unit or meaning, but the error for one of them names the key to use.',
+      'This page maps the settings of transformers, TRL and PEFT to the keys of a [run file](run-file.md). A run file does not accept these names, because several differ in unit or meaning, but the error for one of them names the key to use. The [Python functions](../guides/notebooks.md#coming-from-trl) translate them.',
     ),
     wrap(
       'Defaults differ as well, so set every value that matters to you. In particular, the default optimizer is often Muon, whose learning rates are higher than those of AdamW. This run file has the settings of a typical `SFTTrainer` script:',
@@ -37,4 +59,7 @@ export const trainingArgumentsPage = (): string =>
     ...Object.entries(FOREIGN_SETTINGS).flatMap(([owner, settings]) => [`## ${owner}`, settingsTable(settings)]),
     '## Other common names',
     settingsTable(CUSTOMARY_SETTINGS),
+    wrap(
+      `The Python functions also accept these, which have no effect: ${Object.values(UNUSED_SETTINGS).flat().map(code).join(', ')}.`,
+    ),
   ]);

@@ -1,5 +1,6 @@
 /**
- * Generates the references of the CLI, the run file, its defaults, the site file and the error codes in docs/reference/.
+ * Generates the references of the CLI, the run file, its defaults, the site file and the error codes in docs/reference/,
+ * and the keywords of the Python functions.
  *
  * Usage: node scripts/generate/write-reference.ts [--check]
  */
@@ -13,6 +14,7 @@ import type { ErrorCode } from '../../src/util/errors.ts';
 import { defaultsPage } from './defaults-page.ts';
 import { ERROR_REMEDIES } from './error-remedies.ts';
 import { code, item, page, sentence, wrap } from './markdown.ts';
+import { PYTHON_KEYWORDS_FILE, pythonKeywords } from './python-keywords.ts';
 import { runFileDefaults } from './run-file-defaults.ts';
 import { schemaPage } from './schema-page.ts';
 import { trainingArgumentsPage } from './training-arguments-page.ts';
@@ -151,11 +153,22 @@ const PAGES = {
   'errors.md': errorsPage(),
 };
 
-for (const [name, text] of Object.entries(PAGES)) {
-  const file = path.join(ROOT, 'docs/reference', name);
+const FILES = [
+  ...Object.entries(PAGES).map(([name, text]) => [`docs/reference/${name}`, text] as const),
+  [
+    PYTHON_KEYWORDS_FILE,
+    pythonKeywords(
+      buildProgram(() => {}),
+      JSON.parse(read('schema/run.schema.json')),
+    ),
+  ] as const,
+];
+
+for (const [name, text] of FILES) {
+  const file = path.join(ROOT, name);
   if (!process.argv.includes('--check')) writeFileSync(file, text);
   else if (!existsSync(file) || readFileSync(file, 'utf8') !== text) {
-    console.error(`docs/reference/${name} is out of date. Run \`npm run generate\`.`);
+    console.error(`${name} is out of date. Run \`npm run generate\`.`);
     process.exitCode = 1;
   }
 }

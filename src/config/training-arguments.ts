@@ -1,8 +1,32 @@
 /**
  * The settings of transformers, TRL and PEFT, and the run-file keys that correspond to them. They are suggested for
- * unknown keys and listed in docs/reference/training-arguments.md. They are not aliases: many differ in unit or meaning.
+ * unknown keys and listed in docs/reference/training-arguments.md. In a run file they are not aliases: many differ in
+ * unit or meaning. The Python functions translate them, by a copy that `npm run generate` writes.
  */
 import { foldKey } from '../formats/unknown-key.ts';
+
+/** What the Python functions do with a setting (python/src/heliotrope/program/keywords.py). Without a rule, they refuse it. */
+export interface PythonRule {
+  /** Any value is that of the key. */
+  readonly isSame?: true;
+  /** The accepted values, as text or else JSON, and the keys that each sets. */
+  readonly values?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
+  /** Further keys, unless the caller sets them. Null removes a key. */
+  readonly implies?: Readonly<Record<string, unknown>>;
+  /** It is translated together with other settings, or to no key. The text says how. */
+  readonly combined?: string;
+  /** It does not change the trained model. It is dropped, with a warning if the caller would miss its effect. */
+  readonly unused?: 'warn' | 'silent';
+  /** For a refusal: the reason, and a keyword argument that works. */
+  readonly why?: string;
+  readonly instead?: string;
+  /** Values that a config object fills in by itself, so that they count as its default. */
+  readonly filled?: readonly unknown[];
+  /** TRL's classes turn it on by themselves. */
+  readonly isOnInTrl?: true;
+  /** The class's default is far from Heliotrope's, which replaces it with a warning. */
+  readonly hasOtherDefault?: true;
+}
 
 export interface ForeignSetting {
   readonly name: string;
@@ -10,7 +34,23 @@ export interface ForeignSetting {
   readonly key?: string;
   /** How the two differ, or what to do instead, in full sentences. */
   readonly note?: string;
+  readonly python?: PythonRule;
 }
+
+const SAME = { isSame: true } as const;
+const UNUSED = { unused: 'warn' } as const;
+const EPOCHS = { ...SAME, implies: { 'stop.steps': null, 'stop.totalSteps': null } } as const;
+const ADAMW = { 'inner.optimizer': 'adamw' };
+const CONSTANT = { 'inner.schedule': 'constant' };
+const flagFor = (key: string, value: unknown): PythonRule => ({ values: { true: { [key]: value }, false: {} } });
+/** A setting that can have only the values that describe what Heliotrope does anyway. */
+const only = (why: string, instead: string, ...values: readonly string[]): PythonRule => ({
+  values: Object.fromEntries(values.map((value) => [value, {}])),
+  why,
+  instead,
+});
+const TRACKERS = [[], ['tensorboard'], ['mlflow'], ['tensorboard', 'mlflow'], ['mlflow', 'tensorboard']];
+const NEEDS_LOOP = 'It needs your own training loop (docs/guides/pytorch.md).';
 
 const MERGES = 'It counts merges, each of outer.innerSteps steps.';
 const OWN_LOOP = 'For that, join the run from your own training loop (docs/guides/pytorch.md).';
@@ -22,128 +62,330 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       name: 'learning_rate',
       key: 'inner.learningRate',
       note: 'With plain LoRA, a rate of up to 0.001 also selects AdamW.',
+      python: { ...SAME, implies: ADAMW, hasOtherDefault: true },
     },
-    { name: 'per_device_train_batch_size', key: 'batchSize', note: 'It is the batch of one island in one step.' },
+    {
+      name: 'per_device_train_batch_size',
+      key: 'batchSize',
+      note: 'It is the batch of one island in one step.',
+      python: SAME,
+    },
     {
       name: 'gradient_accumulation_steps',
       key: 'inner.microBatches',
       note: 'It divides the batch, so multiply batchSize by the same number.',
+      python: { ...SAME, combined: 'Multiplies the batch' },
     },
-    { name: 'num_train_epochs', key: 'stop.epochs', note: 'It counts passes by all islands together.' },
-    { name: 'max_steps', key: 'stop.steps', note: 'It counts the steps of each island.' },
-    { name: 'optim', key: 'inner.optimizer', note: 'The values are adamw, muon and sgd.' },
+    {
+      name: 'num_train_epochs',
+      key: 'stop.epochs',
+      note: 'It counts passes by all islands together.',
+      python: { ...EPOCHS, hasOtherDefault: true },
+    },
+    { name: 'max_steps', key: 'stop.steps', note: 'It counts the steps of each island.', python: SAME },
+    {
+      name: 'optim',
+      key: 'inner.optimizer',
+      note: 'The values are adamw, muon and sgd.',
+      python: {
+        values: {
+          adamw: ADAMW,
+          adamw_torch: ADAMW,
+          adamw_torch_fused: ADAMW,
+          muon: { 'inner.optimizer': 'muon' },
+          sgd: { 'inner.optimizer': 'sgd', 'inner.sgdMomentum': 0 },
+        },
+        why: 'The optimizers are AdamW, Muon and SGD.',
+        instead: "optim='adamw_torch'",
+      },
+    },
     {
       name: 'lr_scheduler_type',
       key: 'inner.schedule',
       note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1 and inner.minLrRatio 0.',
+      python: {
+        values: {
+          linear: { 'inner.schedule': 'wsd', 'inner.decayRatio': 1, 'inner.minLrRatio': 0 },
+          cosine: { 'inner.schedule': 'cosine', 'inner.minLrRatio': 0 },
+          constant: CONSTANT,
+          constant_with_warmup: CONSTANT,
+        },
+        why: 'The schedules are linear, cosine and constant.',
+        instead: "lr_scheduler_type='cosine'",
+      },
     },
-    { name: 'lr_scheduler_kwargs', key: 'inner.minLrRatio', note: 'See also inner.decayRatio and inner.holdSteps.' },
-    { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.' },
-    { name: 'weight_decay', key: 'inner.weightDecay' },
-    { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first of the two values.' },
-    { name: 'adam_beta2', key: 'inner.betas', note: 'It is the second of the two values.' },
-    { name: 'adam_epsilon', key: 'inner.epsilon' },
-    { name: 'max_grad_norm', key: 'inner.clipNorm' },
-    { name: 'label_smoothing_factor', key: 'inner.labelSmoothing' },
-    { name: 'bf16', key: 'inner.precision', note: 'Set it to bfloat16.' },
-    { name: 'fp16', key: 'inner.precision', note: 'Set it to float16.' },
-    { name: 'gradient_checkpointing', key: 'inner.gradientCheckpointing' },
-    { name: 'activation_checkpointing', key: 'inner.gradientCheckpointing' },
-    { name: 'eval_steps', key: 'evaluation.everyMerges', note: MERGES },
-    { name: 'eval_strategy', key: 'evaluation.everyMerges', note: MERGES },
-    { name: 'save_steps', key: 'checkpoints.everyMerges', note: MERGES },
-    { name: 'save_strategy', key: 'checkpoints.everyMerges', note: MERGES },
-    { name: 'save_total_limit', key: 'checkpoints.keep' },
-    { name: 'load_best_model_at_end', key: 'checkpoints.keepBest' },
-    { name: 'run_name', key: 'name' },
-    { name: 'output_dir', key: 'name', note: 'The run is saved in runs/NAME; --runs sets another parent folder.' },
-    { name: 'seed', key: 'seed' },
-    { name: 'data_seed', key: 'seed' },
-    { name: 'per_device_eval_batch_size', note: 'To set the size of a validation, use evaluation.tokens.' },
-    { name: 'report_to', key: 'reportTo', note: 'The values are tensorboard, mlflow and none.' },
-    { name: 'logging_steps', note: 'Every merge is logged in metrics.jsonl, and to the trackers of reportTo.' },
-    { name: 'resume_from_checkpoint', note: 'Use `heliotrope train --resume NAME`.' },
+    {
+      name: 'lr_scheduler_kwargs',
+      key: 'inner.minLrRatio',
+      note: 'See also inner.decayRatio and inner.holdSteps.',
+      python: { why: 'The schedule has keys of its own.', instead: "inner={'minLrRatio': 0.1}" },
+    },
+    { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.', python: SAME },
+    { name: 'weight_decay', key: 'inner.weightDecay', python: SAME },
+    { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first of the two values.', python: { combined: 'Yes' } },
+    {
+      name: 'adam_beta2',
+      key: 'inner.betas',
+      note: 'It is the second of the two values.',
+      python: { combined: 'Yes' },
+    },
+    { name: 'adam_epsilon', key: 'inner.epsilon', python: SAME },
+    { name: 'max_grad_norm', key: 'inner.clipNorm', python: SAME },
+    { name: 'label_smoothing_factor', key: 'inner.labelSmoothing', python: SAME },
+    {
+      name: 'bf16',
+      key: 'inner.precision',
+      note: 'Set it to bfloat16.',
+      python: { ...flagFor('inner.precision', 'bfloat16'), isOnInTrl: true },
+    },
+    { name: 'fp16', key: 'inner.precision', note: 'Set it to float16.', python: flagFor('inner.precision', 'float16') },
+    { name: 'gradient_checkpointing', key: 'inner.gradientCheckpointing', python: { ...SAME, isOnInTrl: true } },
+    { name: 'activation_checkpointing', key: 'inner.gradientCheckpointing', python: { ...SAME, isOnInTrl: true } },
+    { name: 'eval_steps', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
+    { name: 'eval_strategy', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
+    { name: 'save_steps', key: 'checkpoints.everyMerges', note: MERGES, python: UNUSED },
+    { name: 'save_strategy', key: 'checkpoints.everyMerges', note: MERGES, python: UNUSED },
+    { name: 'save_total_limit', key: 'checkpoints.keep', python: SAME },
+    { name: 'load_best_model_at_end', key: 'checkpoints.keepBest', python: SAME },
+    { name: 'run_name', key: 'name', python: SAME },
+    {
+      name: 'output_dir',
+      key: 'name',
+      note: 'The run is saved in runs/NAME; --runs sets another parent folder.',
+      python: { combined: 'Receives a copy of the model', filled: ['trainer_output'] },
+    },
+    { name: 'seed', key: 'seed', python: SAME },
+    { name: 'data_seed', key: 'seed', python: SAME },
+    {
+      name: 'per_device_eval_batch_size',
+      note: 'To set the size of a validation, use evaluation.tokens.',
+      python: UNUSED,
+    },
+    {
+      name: 'report_to',
+      key: 'reportTo',
+      note: 'The values are tensorboard, mlflow and none.',
+      python: {
+        values: Object.fromEntries(
+          ['none', 'tensorboard', 'mlflow', ...TRACKERS].map((each) => [
+            typeof each === 'string' ? each : JSON.stringify(each),
+            { reportTo: each.length === 0 ? 'none' : each },
+          ]),
+        ),
+        filled: [[]],
+        why: 'The trackers are TensorBoard and MLflow.',
+        instead: "report_to='tensorboard'",
+      },
+    },
+    {
+      name: 'logging_steps',
+      note: 'Every merge is logged in metrics.jsonl, and to the trackers of reportTo.',
+      python: UNUSED,
+    },
+    {
+      name: 'resume_from_checkpoint',
+      note: 'Use `heliotrope train --resume NAME`.',
+      python: { combined: 'As `resume`' },
+    },
     {
       name: 'push_to_hub',
       key: 'publish.hub.repo',
       note: 'It names the repository. See also `heliotrope export --push`.',
+      python: { combined: 'With `hub_model_id`' },
     },
+    { name: 'hub_model_id', key: 'publish.hub.repo', python: { combined: 'Yes' } },
+    {
+      name: 'hub_private_repo',
+      key: 'publish.hub.public',
+      note: 'It has the opposite value.',
+      python: { combined: 'Yes' },
+    },
+    {
+      name: 'hub_token',
+      note: 'Log in with `hf auth login`, or set HF_TOKEN.',
+      python: { why: 'The token comes from `hf auth login` or HF_TOKEN.' },
+    },
+    {
+      name: 'metric_for_best_model',
+      note: 'The best model has the lowest validation loss.',
+      python: only('The best model has the lowest loss.', "metric_for_best_model='loss'", 'loss', 'eval_loss'),
+    },
+    {
+      name: 'greater_is_better',
+      note: 'The best model has the lowest validation loss.',
+      python: only('The best model has the lowest loss.', 'greater_is_better=False', 'false'),
+    },
+    { name: 'use_cpu', note: 'Use `--device cpu`.', python: { combined: 'Yes' } },
     {
       name: 'fsdp',
       note: 'An island shards a model that does not fit one GPU by itself (docs/guides/gpus.md#several-gpus).',
+      python: { why: 'An island shards a large model by itself.' },
     },
   ],
   'trl.SFTConfig': [
-    { name: 'max_length', key: 'sequenceLength' },
+    { name: 'max_length', key: 'sequenceLength', python: SAME },
     {
       name: 'packing',
       note: 'Records stay whole, and padding is not computed. data.packing is different: it cuts records into windows.',
+      python: only('Records stay whole, and padding costs nothing.', 'packing=False', 'false'),
     },
-    { name: 'dataset_text_field', key: 'data.field' },
-    { name: 'completion_only_loss', note: 'Records with a prompt and a completion are trained on the completion.' },
-    { name: 'assistant_only_loss', note: "Conversations are trained on the assistant's turns." },
+    { name: 'dataset_text_field', key: 'data.field', python: SAME },
+    { name: 'chat_template_path', key: 'tokenizer.chatTemplate', python: SAME },
+    {
+      name: 'completion_only_loss',
+      note: 'Records with a prompt and a completion are trained on the completion.',
+      python: only('Prompts are never trained on.', 'completion_only_loss=True', 'true'),
+    },
+    {
+      name: 'assistant_only_loss',
+      note: "Conversations are trained on the assistant's turns.",
+      python: only("Only the assistant's turns are trained on.", 'assistant_only_loss=True', 'true'),
+    },
   ],
   'trl.DPOConfig': [
-    { name: 'beta', key: 'dpo.beta' },
-    { name: 'max_length', key: 'sequenceLength' },
+    { name: 'beta', key: 'dpo.beta', python: SAME },
+    { name: 'max_length', key: 'sequenceLength', python: SAME },
   ],
   'trl.GRPOConfig': [
-    { name: 'num_generations', key: 'rl.groupSize' },
-    { name: 'max_completion_length', key: 'rl.maxTokens' },
-    { name: 'temperature', key: 'rl.temperature' },
-    { name: 'beta', key: 'rl.klWeight' },
-    { name: 'epsilon', key: 'rl.clip' },
+    { name: 'num_generations', key: 'rl.groupSize', python: SAME },
+    { name: 'max_completion_length', key: 'rl.maxTokens', python: SAME },
+    { name: 'temperature', key: 'rl.temperature', python: SAME },
+    { name: 'beta', key: 'rl.klWeight', python: SAME },
+    { name: 'epsilon', key: 'rl.clip', python: SAME },
     { name: 'epsilon_high', key: 'rl.clip', note: 'It sets both bounds.' },
     { name: 'top_p', note: 'Completions are sampled from the full distribution.' },
     { name: 'top_k', note: 'Completions are sampled from the full distribution.' },
     { name: 'use_vllm', note: 'The islands that are not among rl.learners generate the completions.' },
   ],
   'trl.ModelConfig': [
-    { name: 'model_name_or_path', key: 'model.base' },
-    { name: 'use_peft', key: 'model.lora' },
-    { name: 'lora_r', key: 'model.lora.rank' },
-    { name: 'lora_target_modules', key: 'model.lora.targets' },
-    { name: 'load_in_4bit', key: 'model.quantization', note: 'Set it to nf4.' },
-    { name: 'load_in_8bit', key: 'model.quantization', note: 'Set it to int8.' },
+    { name: 'model_name_or_path', key: 'model.base', python: SAME },
+    { name: 'use_peft', key: 'model.lora', python: { values: { true: {}, false: { 'model.lora': null } } } },
+    { name: 'lora_r', key: 'model.lora.rank', python: SAME },
+    { name: 'lora_target_modules', key: 'model.lora.targets', python: SAME },
+    {
+      name: 'load_in_4bit',
+      key: 'model.quantization',
+      note: 'Set it to nf4.',
+      python: flagFor('model.quantization', 'nf4'),
+    },
+    {
+      name: 'load_in_8bit',
+      key: 'model.quantization',
+      note: 'Set it to int8.',
+      python: flagFor('model.quantization', 'int8'),
+    },
   ],
   'peft.LoraConfig': [
-    { name: 'r', key: 'model.lora.rank' },
-    { name: 'lora_alpha', key: 'model.lora.alpha' },
-    { name: 'target_modules', key: 'model.lora.targets' },
-    { name: 'modules_to_save', key: 'model.lora.modulesToSave' },
-    { name: 'lora_dropout', note: 'Adapters have no dropout of their own; inner.dropout applies to the model.' },
-    { name: 'use_rslora', note: 'For the same scale, multiply model.lora.alpha by the square root of the rank.' },
-    { name: 'use_dora', note: OWN_LOOP },
-    { name: 'bias', note: 'Biases stay frozen.' },
-    { name: 'task_type', note: 'Adapters are for causal language models.' },
+    { name: 'r', key: 'model.lora.rank', python: SAME },
+    { name: 'lora_alpha', key: 'model.lora.alpha', python: { ...SAME, hasOtherDefault: true } },
+    { name: 'target_modules', key: 'model.lora.targets', python: SAME },
+    { name: 'modules_to_save', key: 'model.lora.modulesToSave', python: SAME },
+    {
+      name: 'lora_dropout',
+      note: 'Adapters have no dropout of their own; inner.dropout applies to the model.',
+      python: only('Adapters have no dropout.', 'lora_dropout=0', '0', '0.0'),
+    },
+    {
+      name: 'use_rslora',
+      note: 'For the same scale, multiply model.lora.alpha by the square root of the rank.',
+      python: only('For the same scale, multiply lora_alpha by the square root of r.', 'use_rslora=False', 'false'),
+    },
+    { name: 'use_dora', note: OWN_LOOP, python: only(NEEDS_LOOP, 'use_dora=False', 'false') },
+    { name: 'bias', note: 'Biases stay frozen.', python: only('Biases stay frozen.', "bias='none'", 'none') },
+    { name: 'trainable_token_indices', key: 'model.lora.trainableTokens', python: SAME },
+    {
+      name: 'peft_type',
+      note: 'Only LoRA is supported.',
+      python: { ...only('Only LoRA is supported.', 'peft_config=LoraConfig()', 'LORA'), filled: ['LORA'] },
+    },
+    {
+      name: 'task_type',
+      note: 'The task follows from the model and the data.',
+      python: only('The task follows from the model and the data.', 'task_type=None', 'CAUSAL_LM', 'SEQ_CLS'),
+    },
   ],
 };
 
 /** Names from training scripts, other tools and earlier versions of these libraries. */
 export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
-  { name: 'lr', key: 'inner.learningRate' },
-  { name: 'batch_size', key: 'batchSize' },
-  { name: 'epochs', key: 'stop.epochs' },
-  { name: 'num_epochs', key: 'stop.epochs' },
-  { name: 'max_seq_length', key: 'sequenceLength' },
-  { name: 'seq_len', key: 'sequenceLength' },
-  { name: 'block_size', key: 'sequenceLength' },
-  { name: 'warmup_ratio', key: 'inner.warmupSteps', note: 'Multiply the ratio by stop.steps.' },
+  { name: 'lr', key: 'inner.learningRate', python: SAME },
+  { name: 'batch_size', key: 'batchSize', python: SAME },
+  { name: 'epochs', key: 'stop.epochs', python: EPOCHS },
+  { name: 'num_epochs', key: 'stop.epochs', python: EPOCHS },
+  { name: 'max_seq_length', key: 'sequenceLength', python: SAME },
+  { name: 'seq_len', key: 'sequenceLength', python: SAME },
+  { name: 'block_size', key: 'sequenceLength', python: SAME },
+  {
+    name: 'warmup_ratio',
+    key: 'inner.warmupSteps',
+    note: 'Multiply the ratio by stop.steps.',
+    python: {
+      combined: 'With `max_steps`',
+      values: { '0': { 'inner.warmupSteps': 0 }, '0.0': { 'inner.warmupSteps': 0 } },
+      why: 'It is not a fraction.',
+      instead: 'warmup_steps=10',
+    },
+  },
   {
     name: 'logging_dir',
     key: 'reportTo',
     note: 'With tensorboard, event files go to runs/NAME/tensorboard, or under TENSORBOARD_LOGGING_DIR.',
+    python: UNUSED,
   },
-  { name: 'base_model', key: 'model.base' },
-  { name: 'dataset_name', key: 'data.paths', note: 'Write a Hub data set as hf://datasets/OWNER/NAME.' },
-  { name: 'eval_dataset', key: 'data.validation' },
-  { name: 'validation_file', key: 'data.validation' },
-  { name: 'val_set_size', key: 'data.validationFraction' },
-  { name: 'num_hidden_layers', key: 'model.layers' },
-  { name: 'num_attention_heads', key: 'model.heads' },
-  { name: 'num_key_value_heads', key: 'model.keyValueHeads' },
-  { name: 'tie_word_embeddings', key: 'model.tieEmbeddings' },
+  { name: 'base_model', key: 'model.base', python: SAME },
+  {
+    name: 'dataset_name',
+    key: 'data.paths',
+    note: 'Write a Hub data set as hf://datasets/OWNER/NAME.',
+    python: { why: 'A Hub data set is named by its address.', instead: "data='hf://datasets/OWNER/NAME'" },
+  },
+  { name: 'train_dataset', key: 'data', python: SAME },
+  { name: 'eval_dataset', key: 'data.validation', python: SAME },
+  { name: 'validation_file', key: 'data.validation', python: SAME },
+  { name: 'val_set_size', key: 'data.validationFraction', python: SAME },
+  {
+    name: 'processing_class',
+    note: "The model's own tokenizer or image processor is used.",
+    python: { why: "The model's own is used." },
+  },
+  {
+    name: 'formatting_func',
+    note: 'Format the records beforehand.',
+    python: {
+      why: 'Functions cannot be passed on.',
+      instead:
+        "train_dataset=dataset.map(lambda row: {'text': formatting_func(row)}, remove_columns=dataset.column_names)",
+    },
+  },
+  {
+    name: 'compute_metrics',
+    note: 'The summary has the metrics of the task.',
+    python: { why: 'result.summary has the metrics of the task, and result.predict gives predictions.' },
+  },
+  { name: 'callbacks', note: OWN_LOOP, python: { why: NEEDS_LOOP } },
+  { name: 'data_collator', note: OWN_LOOP, python: { why: NEEDS_LOOP } },
+  { name: 'num_hidden_layers', key: 'model.layers', python: SAME },
+  { name: 'num_attention_heads', key: 'model.heads', python: SAME },
+  { name: 'num_key_value_heads', key: 'model.keyValueHeads', python: SAME },
+  { name: 'tie_word_embeddings', key: 'model.tieEmbeddings', python: SAME },
 ];
+
+/** Settings of logging, data loaders and bookkeeping, which the Python functions accept and drop. */
+export const UNUSED_SETTINGS: Readonly<Record<string, readonly string[]>> = {
+  'transformers.TrainingArguments': [
+    ...['accelerator_config', 'disable_tqdm', 'do_eval', 'do_train', 'fsdp_config', 'local_rank', 'log_level'],
+    ...[
+      'dataloader_num_workers',
+      'dataloader_persistent_workers',
+      'dataloader_pin_memory',
+      'dataloader_prefetch_factor',
+    ],
+    ...['ddp_find_unused_parameters', 'eval_accumulation_steps', 'logging_first_step', 'logging_strategy'],
+    ...['activation_checkpointing_kwargs', 'gradient_checkpointing_kwargs', 'remove_unused_columns'],
+  ],
+  'trl.SFTConfig': ['dataset_num_proc', 'pad_to_multiple_of'],
+  'peft.LoraConfig': ['base_model_name_or_path', 'inference_mode', 'peft_version'],
+};
 
 const ALL_SETTINGS = [...Object.values(FOREIGN_SETTINGS).flat(), ...CUSTOMARY_SETTINGS];
 const MAX_EXPLAINED = 5;

@@ -14,7 +14,7 @@ import pytest
 from heliotrope import HelioError, Job
 from heliotrope.program.arguments import call_of, option_words
 from heliotrope.program.command import program_environment
-from heliotrope.program.messages import in_python_terms
+from heliotrope.program.messages import in_python_terms, with_python_resume
 
 RECORDS = [{"text": "Grüße\nan Emma"}, {"text": "two"}, {"text": "three"}]
 
@@ -44,13 +44,11 @@ def test_rows_become_a_table(tmp_path: Path) -> None:
 
 def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> None:
     datasets = pytest.importorskip("datasets")
-    from pyarrow.parquet import read_table
-
     whole = datasets.Dataset.from_list(RECORDS)
     splits = datasets.DatasetDict(train=whole.select([2, 0]), validation=whole.select([1]), test=whole)
     keys = keys_of(tmp_path, data=splits)
-    assert read_table(keys["data"]).to_pylist() == [RECORDS[2], RECORDS[0]]
-    assert read_table(keys["data.validation"]).to_pylist() == [RECORDS[1]]
+    assert lines_in(keys["data"]) == [RECORDS[2], RECORDS[0]]
+    assert lines_in(keys["data.validation"]) == [RECORDS[1]]
     section = keys_of(tmp_path, data={"paths": splits})["data"]
     assert section == {"paths": keys["data"], "validation": keys["data.validation"]}
     assert (
@@ -64,18 +62,13 @@ def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> N
 
 def test_class_labels_keep_their_names(tmp_path: Path) -> None:
     datasets = pytest.importorskip("datasets")
-    from pyarrow.parquet import read_table
-
     features = datasets.Features(y=datasets.ClassLabel(names=["klein", "groß"]), x=datasets.Value("int64"))
     whole = datasets.Dataset.from_dict({"y": [0, 1, -1], "x": [5, 6, 7]}, features)
     named = [{"y": "klein", "x": 5}, {"y": "groß", "x": 6}, {"y": None, "x": 7}]
     for dataset in (whole.select([2, 1, 0]), whole.select([2, 1, 0]).with_format("numpy")):
-        table = read_table(keys_of(tmp_path, data=dataset)["data"])
-        assert (table.column_names, table.to_pylist()) == (["y", "x"], named[::-1])
+        assert lines_in(keys_of(tmp_path, data=dataset)["data"]) == named[::-1]
     only_labels = whole.with_format(columns=["y"])
-    assert read_table(keys_of(tmp_path, data=only_labels)["data"]).to_pydict() == {
-        "y": ["klein", "groß", None]
-    }
+    assert lines_in(keys_of(tmp_path, data=only_labels)["data"]) == [{"y": row["y"]} for row in named]
     with pytest.warns(UserWarning, match="data is a stream"):
         assert lines_in(keys_of(tmp_path, data=whole.to_iterable_dataset())["data"]) == named
 
@@ -101,6 +94,8 @@ def test_an_option_may_name_the_home_folder() -> None:
         ({"data": []}, "HELIO-1003", "data has no records"),
         ({"data": [*RECORDS, "four"]}, "HELIO-1003", r"data\[3\] has the type str"),
         ({"data": {"validation": [{"text": b"bytes"}]}}, "HELIO-1003", r"data.validation\[0\] .* type bytes"),
+        ({"data": {"text": ["a", "b", "c"], "label": [1]}}, "HELIO-1003", "text has 3, label has 1"),
+        ({"data": iter([Path(__file__)])}, "HELIO-1003", r"pass list\(paths\)"),
         ({"inner": {"learningRate": float("nan")}}, "HELIO-1001", "inner.learningRate is nan"),
         ({"model": object()}, "HELIO-1001", "model is of the type object"),
     ],
@@ -140,6 +135,16 @@ def test_a_bad_value_is_named(tmp_path: Path, keys: Any, code: str, words: str) 
 )
 def test_an_error_names_python_arguments(arguments: list[str], text: str, expected: str | None) -> None:
     assert in_python_terms(text, arguments, [{"model": "my/base"}]) == (expected or text)
+
+
+def test_the_log_says_in_python_how_to_resume() -> None:
+    for word, run in (
+        ("chats", "chats"),
+        ("'/my runs/a'\\''s'", "/my runs/a's"),
+        (r'"C:\my runs"', r"C:\my runs"),
+    ):
+        line = with_python_resume(f"Stopped. To resume: heliotrope train --resume {word}")
+        assert line == f"Stopped. To resume: heliotrope.train(resume={run!r})"
 
 
 def test_a_job_shows_the_arguments_that_find_it_again(tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """`train`, `serve` and `submit` with the real program."""
 
 import contextlib
+import csv
 import json
 import os
 import re
@@ -17,7 +18,9 @@ import pytest
 
 import heliotrope
 from heliotrope.program.progress import Progress
+from tests.forks import FORKED_PYTHON
 from tests.hosts import HANG_TIMEOUT_S, HELIOTROPE, NOVEL, ROOT, TEXT_RUN, needs_host
+from tests.program.tables import random_table
 from tests.soak import IS_SOAK, in_soak
 
 pytestmark = needs_host
@@ -60,7 +63,7 @@ def until(condition: Callable[[], object]) -> None:
 
 @pytest.mark.parametrize("resumes", [False, *in_soak([True])])
 def test_an_interrupt_stops_training_with_a_checkpoint(
-    monkeypatch: pytest.MonkeyPatch, resumes: bool
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], resumes: bool
 ) -> None:
     fractions = []
 
@@ -75,6 +78,7 @@ def test_an_interrupt_stops_training_with_a_checkpoint(
             heliotrope.train(SMALL_RUN, stop={"steps": 1_000_000})
     folder = Path("runs/tested").absolute()
     assert raised.value.__notes__ == [f"To resume: heliotrope.train(resume={str(folder)!r})"]
+    assert "To resume: heliotrope.train(resume='tested')" in capsys.readouterr().err
     assert other_processes() == []
 
     stopped = json.loads((folder / "summary.json").read_text())
@@ -89,6 +93,138 @@ def test_an_interrupt_stops_training_with_a_checkpoint(
     result = heliotrope.train(resume="tested")
     assert (result.summary["steps"], result.summary["startedAt"]) == (steps, stopped["startedAt"])
     assert (Path(result), str(result)) == (folder, str(folder))
+
+
+def test_a_table_in_memory_trains_the_tokens_of_its_file() -> None:
+    """test_records.py shows that every form in memory is stored alike."""
+    pandas = pytest.importorskip("pandas")
+    rows = [row for seed in range(12) for row in random_table(seed, kinds=("whole", "fraction"))]
+    with open("table.csv", "w", newline="", encoding="utf-8") as file:
+        csv.writer(file).writerows([rows[0].keys(), *(row.values() for row in rows)])
+    frame = pandas.read_csv("table.csv", dtype={"answer": "float32"})
+    small = {**SMALL_RUN, "stop": {"steps": 1}, "sample": {"tokens": 1}}
+    del small["data"]
+    of_file, of_frame = (
+        heliotrope.train(small, train_dataset=data, eval_dataset=data).summary
+        for data in ("table.csv", frame)
+    )
+    assert (of_frame["validationLoss"], of_frame["tokens"]) == (of_file["validationLoss"], of_file["tokens"])
+
+
+@pytest.fixture(scope="module")
+def checkpoints(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    pytest.importorskip("datasets")
+    folder = tmp_path_factory.mktemp("checkpoints")
+    subprocess.check_call([FORKED_PYTHON, ROOT / "test/pytorch/classifier_checkpoints.py", folder])
+    return folder
+
+
+@pytest.fixture
+def with_pytorch(monkeypatch: pytest.MonkeyPatch, in_own_folder: None) -> None:
+    monkeypatch.setenv("HELIOTROPE_PYTHON", FORKED_PYTHON)
+
+
+# Prints its address, and at the end of its input what it has received.
+MOCK_HUB = """
+const { endpoint, hub, server } = await import(process.argv[1]);
+server.listen(0, '127.0.0.1', () => console.log(endpoint()));
+process.stdin.resume().on('end', () => {
+  console.log(JSON.stringify([hub.visibility, [...hub.files.keys()]]));
+  server.close();
+});"""
+
+
+@pytest.mark.usefixtures("with_pytorch")
+def test_a_script_for_trainer_gives_a_classifier(checkpoints: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    from datasets import Dataset
+    from peft import LoraConfig
+    from transformers import TrainingArguments, pipeline
+
+    reviews = Dataset.from_csv(str(checkpoints / "reviews.csv"), cache_dir="cache").class_encode_column(
+        "label"
+    )
+    result = heliotrope.train(
+        model=checkpoints / "bert",
+        train_dataset=reviews.select(range(120))
+        .add_item({"text": "the film", "label": -1})
+        .cast(reviews.features),
+        eval_dataset=reviews.select(range(120, 150)),
+        args=TrainingArguments("out", learning_rate=0.01, max_steps=100, use_cpu=True),
+        peft_config=LoraConfig(r=4, lora_alpha=12, task_type="SEQ_CLS"),
+    )
+    stored = (result.folder / "run.yaml").read_text()
+    assert all(line in stored for line in (" rate: 0.01\n", "rank: 4\n", "alpha: 12\n", "steps: 100\n"))
+    texts = ["the film was great", "awful", "the book is okay"]
+    ours, theirs = result.predict(texts), pipeline("text-classification", model="out")(texts)
+    assert [row["prediction"] for row in ours] == [row["label"] for row in theirs] == ["good", "bad", "mixed"]
+    assert ours[0]["probabilities"]["good"] == pytest.approx(theirs[0]["score"], abs=1e-4)
+    saved = {file.name for file in Path("out").iterdir()}
+    assert saved == {"config.json", "model.safetensors", "tokenizer.json", "tokenizer_config.json"}
+
+    command = [
+        *HELIOTROPE[:2],
+        "--input-type=module",
+        "-e",
+        MOCK_HUB,
+        (ROOT / "test/hub/upload-hub.ts").as_uri(),
+    ]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as hub:
+        endpoint = hub.stdout.readline().strip()
+        assert endpoint.startswith("http://127.0.0.1:")
+        monkeypatch.setenv("HF_ENDPOINT", endpoint)
+        monkeypatch.delenv("HF_HUB_OFFLINE", raising=False)
+        assert result.push_to_hub("ada/tiny", token="hf_right") == f"{endpoint}/ada/tiny"
+        visibility, files = json.loads(hub.communicate()[0])
+    assert (visibility, set(files)) == ("private", {*saved, "README.md"})
+
+
+@soak_only
+@pytest.mark.usefixtures("with_pytorch")
+def test_pairs_with_lists_of_labels_train_from_a_frame(checkpoints: Path) -> None:
+    import pandas as pd
+
+    words = ["great", "awful", "okay"]
+    rows = [{"premise": a, "hypothesis": b, "labels": sorted({a, b})} for a in words for b in words]
+    frame = pd.DataFrame(rows * 10)
+    result = heliotrope.train(
+        model=checkpoints / "bert", data=frame, eval_dataset=rows, lr=0.01, max_steps=80
+    )
+    assert [row["prediction"] for row in result.predict(frame[:9])] == [row["labels"] for row in rows]
+    assert result.predict([("great", "okay")])[0]["prediction"] == ["great", "okay"]
+
+
+@soak_only
+@pytest.mark.usefixtures("with_pytorch")
+def test_an_image_column_trains_and_resumes(checkpoints: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    from datasets import ClassLabel, Dataset, Features, Image
+
+    files = sorted((checkpoints / "photos").glob("*/*.png"))
+    names = [file.parent.name for file in files]
+    features = Features(image=Image(), label=ClassLabel(names=["blue", "green", "red"]))
+    photos = Dataset.from_dict({"image": [file.read_bytes() for file in files], "label": names}, features)
+    keys = {"model": checkpoints / "vit", "data": photos, "eval_dataset": photos.select(range(0, 72, 6))}
+    keys |= {"max_steps": 150, "outer": {"innerSteps": 5}, "lr": 0.005}
+    with pytest.raises(heliotrope.HelioError, match="No interrupted run"):
+        heliotrope.train(**keys, resume=True)
+    fractions = []
+
+    def interrupt_once(_: Progress, fraction: float, text: str) -> None:
+        if fraction and not any(fractions):
+            os.kill(os.getpid(), signal.SIGINT)
+        fractions.append(fraction)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Progress, "show", interrupt_once)
+        with pytest.raises(KeyboardInterrupt):
+            heliotrope.train(**keys)
+    stopped = json.loads(Path("runs/dataset/summary.json").read_text())
+    result = heliotrope.train(**keys, resume_from_checkpoint=True)
+    assert (stopped["status"], result.summary["startedAt"]) == ("interrupted", stopped["startedAt"])
+    assert [row["prediction"] for row in result.predict(photos)] == names
+    assert [row["prediction"] for row in result.predict([photos[70]["image"], files[0]])] == ["red", "blue"]
+
+    of_folders = heliotrope.train(model=result, data=checkpoints / "photos", max_steps=20)
+    assert [row["prediction"] for row in of_folders.predict(photos)] == names
 
 
 def test_a_host_is_found_again_and_its_errors_are_exceptions() -> None:

@@ -62,7 +62,13 @@ import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { withStages } from '../live/stages.ts';
 import { TrainingDisplay } from '../live/training-display.ts';
 import type { OnMarket } from '../market/train.ts';
-import { commandHash, isInterrupted, offerToResume, storeCommandHash } from '../train/resume-offer.ts';
+import {
+  commandHash,
+  isInterrupted,
+  offerToResume,
+  requireInterrupted,
+  storeCommandHash,
+} from '../train/resume-offer.ts';
 
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
@@ -72,6 +78,8 @@ const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'))
 export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
   readonly name?: string;
   readonly verbose?: boolean;
+  /** Resumes the run that the same settings left unfinished. It is `resume=True` in Python. */
+  readonly resumeSame?: boolean;
   /** Rents the islands instead of starting them on this machine. */
   readonly on?: 'market';
 }
@@ -107,6 +115,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     )
     .option('--dry-run', 'only estimate memory, network traffic, time and energy')
     .addOption(exitOnStdinCloseOption().hideHelp())
+    .addOption(new Option('--resume-same').conflicts(['resume', 'on']).hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
     .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
     .addOption(keepOpenOption())
@@ -165,7 +174,8 @@ async function trainHere(
   const hash = file !== undefined && existsSync(file) ? commandHash(file, base, options) : undefined;
   // A script may have a terminal too, and must not wait for an answer.
   const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
-  const resume = hash === undefined || ask === undefined ? undefined : await offerToResume(file!, hash, runs, ask);
+  const offered = hash === undefined || ask === undefined ? undefined : await offerToResume(file!, hash, runs, ask);
+  const resume = hash !== undefined && options.resumeSame === true ? requireInterrupted(hash, runs) : offered;
   const signal = stopSignalFor(options);
   const { summary, folder } = await (resume === undefined
     ? trainLocally(file, options, context, signal, (made) => hash && storeCommandHash(made, hash))

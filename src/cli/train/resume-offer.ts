@@ -5,11 +5,14 @@ import path from 'node:path';
 import type { LocalTraining } from '../../api/train.ts';
 import { readDocument } from '../../config/overrides.ts';
 import { readRunFile } from '../../config/run-file.ts';
+import { newestRuns } from '../../run-folder/run-folder.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
+import { runArgument } from '../../util/run-argument.ts';
 
 const hashFileIn = (folder: string): string => path.join(folder, 'command.sha256');
 
@@ -39,6 +42,22 @@ export const isInterrupted = (folder: string): boolean =>
   (unlessDamaged(() => readStoredSummary(folder))?.status ?? 'interrupted') === 'interrupted' &&
   !isHosted(folder);
 
+const wasLeftBy = (hash: string, folder: string): boolean =>
+  orUndefined(() => readFileSync(hashFileIn(folder), 'utf8').trim()) === hash && isInterrupted(folder);
+
+/** The newest run that the same command left unfinished. @throws HelioError HELIO-1005 if there is none */
+export function requireInterrupted(hash: string, runs: string): string {
+  const folders = newestRuns(runs).map((name) => path.join(runs, name));
+  const same = folders.find((folder) => wasLeftBy(hash, folder));
+  if (same !== undefined) return same;
+  const other = folders.find(isInterrupted);
+  throw new HelioError(
+    'HELIO-1005',
+    `No interrupted run in ${runs} has these settings and data.`,
+    `Remove --resume to start a new run.${other === undefined ? '' : ` To resume another: \`heliotrope train --resume ${runArgument(other)}\`.`}`,
+  );
+}
+
 /** @returns the folder to resume, if the same command left it unfinished and the user agrees */
 export async function offerToResume(
   file: string,
@@ -48,7 +67,6 @@ export async function offerToResume(
 ): Promise<string | undefined> {
   const { name } = readRunFile(file).job;
   const folder = path.join(runs, name);
-  if (orUndefined(() => readFileSync(hashFileIn(folder), 'utf8').trim()) !== hash || !isInterrupted(folder))
-    return undefined;
+  if (!wasLeftBy(hash, folder)) return undefined;
   return (await ask(`The run ${name} has these settings, and was interrupted. Resume it?`)) ? folder : undefined;
 }

@@ -6,13 +6,15 @@ import datetime
 import math
 import os
 import re
+import warnings
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.program import data
+from heliotrope.program.records import class_names
 
 PathName = str | os.PathLike[str]
 # A run file's keys, or its path.
@@ -22,8 +24,10 @@ OptionValue = PathName | float | bool | None
 Options = Mapping[str, OptionValue | Sequence[OptionValue]]
 
 # With these, a command would not print the result that the functions return.
-_UNSUPPORTED_OPTIONS = ("dry-run", "follow", "help", "jsonl", "log")
+UNSUPPORTED_OPTIONS = ("dry-run", "follow", "help", "jsonl", "log")
 _HOME_PREFIXES = ("~/", f"~{os.sep}")
+# The program takes a target with more different numbers for a quantity.
+_MAX_NUMBERED_CLASSES = 10
 
 
 @dataclass(frozen=True)
@@ -59,15 +63,55 @@ def call_of(
     words = [word for each in options for word in option_words(each or {})]
     file = [os.path.expanduser(settings)] if isinstance(settings, str | os.PathLike) else []
     layers = [layer for layer in (settings, keys) if isinstance(layer, Mapping) and layer]
-    converter = _Converter(runs, is_table=any(map(_has_target, layers)))
-    return Call([*command, *file, f"--runs={runs}", *words], [converter.section(each, "") for each in layers])
+    given = {key: value for layer in layers for key, value in leaves_of(layer).items()}
+    target = given.get("data.target")
+    has_model = bool(file) or "model" in given or "model.base" in given
+    converter = _Converter(runs, is_table=target is not None, has_model=has_model)
+    converted = [converter.section(each, "") for each in layers]
+    labels = converter.classes.get(
+        str(target[0] if isinstance(target, list) and target else target or "label")
+    )
+    if labels is not None and given.get("model.task") is None:
+        converted += _class_settings(
+            labels, is_classifier=has_model or target is not None, has_file=bool(file)
+        )
+    return Call([*command, *file, f"--runs={runs}", *words], converted)
+
+
+def leaves_of(section: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
+    """The values of nested run-file keys by their dotted names. Data in memory count as values."""
+    leaves: dict[str, Any] = {}
+    for name, value in section.items():
+        key = f"{prefix}{name}"
+        is_data = _is_data_key(key) and isinstance(value, Mapping) and _holds_data(value, key)
+        is_section = isinstance(value, Mapping) and value and not is_data
+        leaves |= leaves_of(value, f"{key}.") if is_section else {key: value}
+    return leaves
+
+
+def _holds_data(value: Any, key: str) -> bool:
+    """Only `data` itself can be a section."""
+    return (isinstance(value, Mapping) and key != "data") or data.is_splits(value) or data.is_records(value)
+
+
+def _class_settings(labels: Sequence[str], *, is_classifier: bool, has_file: bool) -> list[dict[str, Any]]:
+    """What follows from a target that is a ClassLabel with these names."""
+    are_numbers = all(name.isdecimal() for name in labels)
+    if is_classifier and list(labels) != sorted(labels, key=int if are_numbers else str.lower):
+        warnings.warn(
+            "A classifier numbers its labels in sorted order, which is not that of the ClassLabel. "
+            "Compare predictions by name, or through the model's config.id2label.",
+            stacklevel=1,
+        )
+    is_ambiguous = is_classifier and are_numbers and len(labels) > _MAX_NUMBERED_CLASSES
+    return [{"model.task": "classification"}] if is_ambiguous and not has_file else []
 
 
 def option_words(options: Options) -> list[str]:
     words = []
     for name, given in options.items():
         flag = name.lstrip("-").replace("_", "-")
-        if flag in _UNSUPPORTED_OPTIONS or (flag == "runs" and given is not None):
+        if flag in UNSUPPORTED_OPTIONS or (flag == "runs" and given is not None):
             remedy = "Pass it as `runs=`." if flag == "runs" else "Run the `heliotrope` command itself."
             raise HelioError("HELIO-1006", f"`options` does not support --{flag}.", remedy)
         for value in given if isinstance(given, list | tuple) else [given]:
@@ -80,16 +124,15 @@ def option_words(options: Options) -> list[str]:
     return words
 
 
-def _has_target(layer: Mapping[str, Any]) -> bool:
-    return "data.target" in layer or (isinstance(layer.get("data"), Mapping) and "target" in layer["data"])
-
-
 @dataclass(frozen=True)
 class _Converter:
     """Makes JSON of run-file keys. A `key` is dotted, and names the value in errors."""
 
     runs: Path
     is_table: bool
+    has_model: bool
+    # The names of each ClassLabel column that has been stored.
+    classes: dict[str, list[str]] = field(default_factory=dict)
 
     def section(self, section: Mapping[str, Any], prefix: str) -> dict[str, Any]:
         converted: dict[str, Any] = {}
@@ -113,8 +156,8 @@ class _Converter:
         # A `Result` is a path too, so a run can continue from another's model.
         if isinstance(value, os.PathLike):
             return os.path.abspath(os.path.expanduser(value))
-        if _is_data_key(key) and data.is_records(value):
-            return str(data.store(value, key, self.runs, is_table=self.is_table or key == "data.table"))
+        if _is_data_key(key) and _holds_data(value, key):
+            return self.stored(value, key)
         if isinstance(value, Mapping):
             return self.section(value, f"{key}.")
         if isinstance(value, list | tuple):
@@ -134,6 +177,17 @@ class _Converter:
             f"{key} is {value if isinstance(value, float) else f'of the type {type(value).__name__}'}.",
             "Pass text, finite numbers, lists and dictionaries. Give a model by name or path.",
         )
+
+    def stored(self, records: Any, key: str) -> str:
+        self.classes.update(class_names(records))
+        file = data.store(records, key, self.runs, is_table=self.is_table or key == "data.table")
+        if not self.has_model and (file.parent / data.IMAGE_FOLDER).exists():
+            raise HelioError(
+                "HELIO-1003",
+                f"{key} holds images, which only a pretrained image model reads from records.",
+                'Pass one, as in model="microsoft/resnet-50", or remove the column.',
+            )
+        return str(file)
 
 
 def _is_data_key(key: str) -> bool:

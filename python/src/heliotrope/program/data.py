@@ -1,22 +1,22 @@
-"""Writes data sets and records to files, which the program reads like any other data."""
+"""Tells data in memory from paths, and writes them to files, which the program reads like any other data."""
 
 from __future__ import annotations
 
 import csv
-import datetime
+import glob
 import hashlib
 import json
-import math
 import os
 import re
 import tempfile
 import warnings
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping, Sized
 from pathlib import Path
 from typing import Any
 
-from heliotrope import _platform
 from heliotrope.errors import HelioError, explain_os_error
+from heliotrope.program.images import Picture
+from heliotrope.program.records import Records, is_column, is_from, records_of
 
 # The keys that name data files (src/config/path-keys.ts), without the indices of lists.
 DATA_KEYS = frozenset(
@@ -27,18 +27,56 @@ DATA_KEYS = frozenset(
 )
 # In order of preference.
 _VALIDATION_SPLITS = ("validation", "valid", "val", "dev", "eval")
+# The keys of a `data` section that take lists. `text` and `target` are also usual names of columns.
+_LIST_KEYS = frozenset({"paths", "table", "sources", "phases", "validation", "columns"})
+_PATH = re.compile(
+    r"^(\w+://|[A-Za-z]:[\\/]|[.~]{0,2}[\\/])|\.(txt|md|jsonl?|ndjson|parquet|[ct]sv|xlsx|gz|zst)$"
+)
+# Three words, or a phrase in a script without spaces.
+_PROSE = re.compile(r"\S\s+\S+\s+\S|[^\0-\x7f]{8}")
+# The program reads a table of JSON up to this size (src/formats/table-file.ts), and a much larger one of CSV.
+_MAX_JSON_TABLE_BYTES = 2**25
+_LABEL_COLUMNS = ("label", "labels", "class", "sentiment", "intent")
+# With this empty field, the program undoes what Arrow does to tool calls (src/data/parquet-json.ts).
+_ARROW_FIELD = ',"(parquet)":null}'
+_TOOL_STRUCTURE = re.compile(r'"(?:arguments|args|parameters|input|input_schema)":\{')
+IMAGE_FOLDER = "images"
 
 
 def is_splits(value: object) -> bool:
     """Whether this is a DatasetDict, or another mapping from the names of splits to records."""
-    return isinstance(value, Mapping) and (_is_from(value, "datasets") or "train" in value)
+    return isinstance(value, Mapping) and (is_from(value, "datasets") or "train" in value)
 
 
 def is_records(value: object) -> bool:
     """Whether the value of a key in `DATA_KEYS` holds records, rather than paths or further keys."""
-    if isinstance(value, list | tuple):
-        return not (value and all(isinstance(each, str | os.PathLike) for each in value))
-    return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
+    if isinstance(value, Mapping):
+        return _is_columns(value)
+    if (
+        isinstance(value, list | tuple)
+        and value
+        and all(isinstance(each, str | os.PathLike) for each in value)
+    ):
+        return 2 * sum(map(_is_prose, value[:100])) > len(value[:100])
+    return is_column(value)
+
+
+def _is_columns(value: Mapping[str, Any]) -> bool:
+    """Whether this is a dictionary of columns, rather than a `data` section."""
+    if not value or value.keys() & _LIST_KEYS or not all(map(is_column, value.values())):
+        return False
+    texts = value.get("text", ())
+    return not (value.keys() <= {"text", "target"} and isinstance(texts, Sized) and len(texts) <= 2)
+
+
+def _is_prose(text: str | os.PathLike[str]) -> bool:
+    if not isinstance(text, str) or not _PROSE.search(text):
+        return False
+    return "\n" in text or "\0" in text or not (_PATH.search(text) or os.path.exists(text) or _matches(text))
+
+
+def _matches(pattern: str) -> bool:
+    return "*" in pattern and next(glob.iglob(pattern), None) is not None
 
 
 def splits_of(splits: Mapping[str, Any], key: str) -> tuple[Any, Any]:
@@ -56,33 +94,30 @@ def splits_of(splits: Mapping[str, Any], key: str) -> tuple[Any, Any]:
     return splits["train"], validation
 
 
-def store(records: Any, key: str, runs: Path, *, is_table: bool) -> Path:
+def store(records: Any, key: str, runs: Path, *, is_table: bool, column: str = "text") -> Path:
     """Write the records below the runs folder, where a resumed run finds them. Equal data are kept once.
 
-    :raises HelioError: HELIO-1003 if they are empty, are not records, or hold images or sound
+    Images become files in `IMAGE_FOLDER` beside the returned file, whose records have their paths.
+
+    :param column: the name that bare texts or images get
+    :raises HelioError: HELIO-1003 if they are empty, are not records, or hold sound or video
     """
     folder = runs / ".datasets"
-    if _is_from(records, "datasets"):
-        records = _prepared(records, key)
-    # Arrow pads nested objects with nulls, which the Parquet reader drops. `to_parquet` skips a transform.
-    is_arrow = (
-        _is_from(records, "datasets") and getattr(records, "format", {"type": "custom"})["type"] != "custom"
-    )
-    # The program reads a much larger table as CSV than as JSON.
-    name = "dataset.parquet" if is_arrow else "dataset.csv" if is_table else "dataset.jsonl"
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder) as scratch:
-            file = Path(scratch, name)
-            if is_arrow:
-                _write_parquet(records, file, key)
-            else:
-                (_write_csv if is_table else _write_lines)(_checked(records, key), file, key)
-            with file.open("rb") as written:
-                target = folder / hashlib.file_digest(written, "sha256").hexdigest()[:16] / name
-            target.parent.mkdir(mode=0o700, exist_ok=True)
-            if not target.exists():
-                _platform.replace_file(file, target)
+            file = Path(scratch, "data", "dataset.jsonl")
+            file.parent.mkdir(mode=0o700)
+            digest, columns, nested = _write_lines(records_of(records, key, column), file, key)
+            labels = {name for name in columns if name.lower() in _LABEL_COLUMNS}
+            if is_table or (labels and nested <= labels and file.stat().st_size > _MAX_JSON_TABLE_BYTES):
+                file = _as_csv(file, columns)
+            target = folder / hashlib.sha256(digest + file.name.encode()).hexdigest()[:16] / file.name
+            try:
+                file.parent.rename(target.parent)
+            except OSError:
+                if not target.exists():
+                    raise
     except OSError as error:
         # An iterator's own errors, as of a download, have no errno.
         if error.errno is None:
@@ -91,132 +126,50 @@ def store(records: Any, key: str, runs: Path, *, is_table: bool) -> Path:
     return target
 
 
-def _is_from(value: object, package: str) -> bool:
-    return any(kind.__module__.partition(".")[0] == package for kind in type(value).__mro__)
+def _write_lines(records: Records, file: Path, key: str) -> tuple[bytes, list[str], set[str]]:
+    """Holds one record at a time. Returns a hash of all content, the columns, and those that are nested."""
+    digest = hashlib.sha256()
+    columns: dict[str, None] = {}
+    nested = set()
+    with file.open("wb") as out:
+        for index, row in enumerate(records.rows):
+            columns.update(dict.fromkeys(row))
+            for position, (name, value) in enumerate(row.items()):
+                if isinstance(value, list | dict):
+                    nested.add(name)
+                elif isinstance(value, Picture):
+                    row[name] = f"{IMAGE_FOLDER}/{index}-{position}.{value.extension}"
+                    (file.parent / IMAGE_FOLDER).mkdir(exist_ok=True)
+                    (file.parent / row[name]).write_bytes(value.content)
+                    digest.update(hashlib.sha256(value.content).digest())
+            try:
+                text = json.dumps(row, ensure_ascii=False, separators=(",", ":"))
+                is_padded = records.is_arrow and nested and _TOOL_STRUCTURE.search(text)
+                line = f"{text[:-1] + _ARROW_FIELD if is_padded else text}\n".encode()
+            except (TypeError, ValueError) as error:
+                raise HelioError(
+                    "HELIO-1003",
+                    f"{key}[{index}] cannot be written as JSON: {error}.",
+                    "Keep only text, numbers, lists and dictionaries.",
+                ) from error
+            out.write(line)
+            digest.update(line)
+    return digest.digest(), list(columns), nested
 
 
-def _prepared(dataset: Any, key: str) -> Any:
-    """Gives each ClassLabel its name, because the program would read its index as a quantity."""
-    if not hasattr(dataset, "features"):
-        return dataset
-    is_stream = not hasattr(dataset, "__len__")
-    if is_stream:
-        warnings.warn(
-            f"{key} is a stream, and all of it is copied to the disk before training. "
-            "To use only a part, pass dataset.take(COUNT).",
-            stacklevel=1,
-        )
-    elif dataset.format["type"] == "custom":
-        # The features describe a transform's input.
-        return dataset
-    elif not dataset.format["output_all_columns"]:
-        dataset = dataset.select_columns(dataset.format["columns"])
-    features = dataset.features or {}
-    for column, feature in features.items():
-        if _is_media(feature):
-            raise HelioError(
-                "HELIO-1003",
-                f"The column {column} of {key} holds images, sound or video, which would not be used.",
-                f"Pass dataset.remove_columns({column!r}). For images, name a folder in data.images.",
-            )
-    names = {column: each.names for column, each in features.items() if type(each).__name__ == "ClassLabel"}
-
-    def name_of(column: str, index: int | None) -> str | None:
-        # Unlabeled records have the index -1.
-        return None if index is None or index < 0 else names[column][index]
-
-    if is_stream:
-        return ({**row, **{column: name_of(column, row[column]) for column in names}} for row in dataset)
-    for column in names:
-        indices = dataset.with_format("arrow", [column])[:][column].to_pylist()
-        # Adding comes first, because a data set without columns has no rows.
-        added = f"{column} (name)"
-        named = dataset.add_column(added, [name_of(column, each) for each in indices])
-        named = named.remove_columns(column).rename_column(added, column)
-        dataset = named.select_columns(dataset.column_names)
-    return dataset
-
-
-def _is_media(feature: Any) -> bool:
-    if isinstance(feature, dict | list):
-        return any(map(_is_media, feature.values() if isinstance(feature, dict) else feature))
-    if hasattr(feature, "feature"):
-        return _is_media(feature.feature)
-    return type(feature).__name__ in ("Image", "Audio", "Video")
-
-
-def _no_records(key: str) -> HelioError:
-    return HelioError(
-        "HELIO-1003", f"{key} has no records.", "Pass at least one. An iterator can be read once."
-    )
-
-
-def _write_parquet(dataset: Any, file: Path, key: str) -> None:
-    if len(dataset) == 0:
-        raise _no_records(key)
-    dataset.to_parquet(str(file))
-
-
-def _checked(records: Any, key: str) -> Iterator[Mapping[str, Any]]:
-    if _is_from(records, "pandas") and hasattr(records, "columns"):
-        if not records.columns.is_unique:
-            repeated = records.columns[records.columns.duplicated()][0]
-            raise HelioError(
-                "HELIO-1003", f"{key} has several columns named {repeated}.", "Rename or drop them."
-            )
-        records = records.astype(object).where(records.notna(), None).to_dict("records")
-    index = -1
-    for index, record in enumerate(records):
-        if not isinstance(record, Mapping):
-            raise HelioError(
-                "HELIO-1003",
-                f"{key}[{index}] has the type {type(record).__name__}, and is not a record.",
-                'Pass dictionaries, such as {"text": …} or {"messages": […]}.',
-            )
-        yield record
-    if index < 0:
-        raise _no_records(key)
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, Mapping):
-        return dict(value)
-    if isinstance(value, datetime.date):
-        return value.isoformat()
-    if hasattr(value, "tolist"):
-        return value.tolist()
-    raise TypeError(f"a value has the type {type(value).__name__}")
-
-
-def _json(record: Mapping[str, Any], place: str) -> str:
-    try:
-        text = json.dumps(record, ensure_ascii=False, default=_plain)
-        text.encode()
-    except (TypeError, ValueError) as error:
-        raise HelioError(
-            "HELIO-1003",
-            f"{place} cannot be written as JSON: {error}.",
-            "Keep only text, numbers, lists and dictionaries. For images, name a folder in data.images.",
-        ) from error
-    return text
-
-
-def _write_lines(records: Iterable[Mapping[str, Any]], file: Path, key: str) -> None:
-    with file.open("w", encoding="utf-8", newline="\n") as out:
-        for index, record in enumerate(records):
-            out.write(_json(record, f"{key}[{index}]") + "\n")
-
-
-def _write_csv(records: Iterable[Mapping[str, Any]], file: Path, key: str) -> None:
-    rows = [json.loads(_json(record, f"{key}[{index}]")) for index, record in enumerate(records)]
-    with file.open("w", encoding="utf-8", newline="") as out:
-        writer = csv.DictWriter(out, list(dict.fromkeys(name for row in rows for name in row)))
-        writer.writeheader()
-        writer.writerows({name: _cell(value) for name, value in row.items()} for row in rows)
+def _as_csv(lines: Path, columns: list[str]) -> Path:
+    """Replaces a file of JSON Lines. The header is known only after the last record."""
+    file = lines.with_suffix(".csv")
+    with lines.open("rb") as source, file.open("w", encoding="utf-8", newline="") as out:
+        writer = csv.writer(out)
+        writer.writerow(columns)
+        writer.writerows([_cell(row.get(name)) for name in columns] for row in map(json.loads, source))
+    lines.unlink()
+    return file
 
 
 def _cell(value: Any) -> Any:
     """Writes 1.234 as 1.2340, because the reader of tables allows a point to separate thousands."""
-    if not isinstance(value, float):
-        return value
-    return None if math.isnan(value) else re.sub(r"(\.\d{3})$", r"\g<1>0", repr(value))
+    if isinstance(value, list | dict | bool):
+        return json.dumps(value, ensure_ascii=False)
+    return re.sub(r"(\.\d{3})$", r"\g<1>0", repr(value)) if isinstance(value, float) else value

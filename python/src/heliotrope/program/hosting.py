@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import Call, Options, PathName, Settings, call_of, runs_folder
+from heliotrope.program.keywords import translate
 from heliotrope.program.process import Process
 from heliotrope.program.progress import Progress
 from heliotrope.program.result import Result, finished, resume_hint
@@ -59,7 +60,7 @@ _hosts: list[tuple[object, Host]] = []
 def serve(
     settings: Settings | None = None,
     *,
-    resume: PathName | None = None,
+    resume: PathName | bool | None = None,
     runs: PathName | None = None,
     host: str | None = None,
     port: int | None = None,
@@ -70,14 +71,16 @@ def serve(
 
     Repeating the call returns the same host while it runs.
     """
-    if (resume is None) == (not settings and not keys):
+    given = translate("serve", settings, keys)
+    resume = resume or given.resume
+    if (resume is None) == (not settings and not given.keys):
         raise HelioError(
             "HELIO-1006",
             "serve takes either settings or resume.",
             "For a host of many runs, run the command `heliotrope serve`.",
         )
-    named = {"resume": resume, "host": host, "port": port}
-    call = call_of(["serve"], settings, keys, runs_folder(runs), named, options)
+    named = {**given.flags, "resume": "latest" if resume is True else resume, "host": host, "port": port}
+    call = call_of(["serve"], settings, given.keys, runs_folder(runs), named, options)
     identity = (call, os.getcwd(), _text_of(settings))
     _hosts[:] = [(other, each) for other, each in _hosts if each._process.is_running]
     for other, each in _hosts:

@@ -9,6 +9,7 @@ from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import Options, PathName, Settings, call_of, option_words, runs_folder
+from heliotrope.program.keywords import translate
 from heliotrope.program.process import run
 from heliotrope.program.progress import Progress
 from heliotrope.program.result import Result
@@ -145,8 +146,9 @@ def submit(
 
     Each call uploads the data and accepts the quote without asking. The budget defaults to the quote's.
     """
-    named: Options = {"budget": budget, "deadline": deadline, "host": host, "yes": True}
-    call = call_of(["runs", "submit"], settings, keys, runs_folder(runs), named, options)
+    given = translate("submit", settings, keys)
+    named: Options = {**given.flags, "budget": budget, "deadline": deadline, "host": host, "yes": True}
+    call = call_of(["runs", "submit"], settings, given.keys, runs_folder(runs), named, options)
     submitted = run(call.arguments, call.settings)
     job = Job(submitted["run"], host=host, runs=runs, local="--local" in call.arguments)
     job.invitation = submitted.get("invitation")

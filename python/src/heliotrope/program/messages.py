@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -12,6 +13,7 @@ _ARGUMENTS = {
     "serve": ("resume", "runs", "host", "port", "model", "data"),
     "runs": ("budget", "deadline", "host", "runs", "local", "out", "model", "data"),
     "export": ("format", "out"),
+    "predict": ("data",),
 }
 # The values that a message may suggest: a number or address, a placeholder, a device or an engine.
 _SUGGESTED = r"\d+(?:\.\d+)*|[A-Z]{2,}|cpu|cuda|mps|rocm|xpu|webgpu|embedded|pytorch"
@@ -35,6 +37,18 @@ def in_python_terms(text: str, arguments: Sequence[str], settings: Sequence[Mapp
     option = rf"(?<![\w/.-])--(?P<name>{names})(?![\w=-])(?: (?P<value>{values})(?![\w/-]))?"
     text = re.sub(rf"`heliotrope (train|serve)((?:{_OPTION})+)`", _call, text)
     return re.sub(rf"{_KEPT}|'--(?P<declared>{names}) <[^>]*>'|{option}", rewrite, text)
+
+
+def with_python_resume(line: str) -> str:
+    """Rewrites the command in a line of the log that says how to resume."""
+
+    def rewrite(match: re.Match[str]) -> str:
+        run = match[3] if match[3][0] not in "'\"" else shlex.split(match[3])[0]
+        return f"{match[1]}heliotrope.{match[2]}(resume={run!r})"
+
+    return re.sub(
+        r"""(o resume[\w ]*: )heliotrope (train|serve) --resume ('.*'|".*"|[^\s'"]+)$""", rewrite, line
+    )
 
 
 def _call(command: re.Match[str]) -> str:

@@ -18,7 +18,7 @@ from typing import IO, Any
 from heliotrope import _platform
 from heliotrope.errors import HelioError
 from heliotrope.program.command import find_program, program_environment
-from heliotrope.program.messages import in_python_terms
+from heliotrope.program.messages import in_python_terms, with_python_resume
 from heliotrope.program.progress import Progress
 
 # On Windows, only a wait with a timeout can be interrupted.
@@ -51,10 +51,13 @@ class Process:
         arguments: Sequence[str],
         settings: Sequence[Mapping[str, Any]] = (),
         progress: Progress | None = None,
+        variables: Mapping[str, str] | None = None,
     ) -> None:
-        """:param settings: run-file keys, of which later ones replace earlier ones"""
+        """:param settings: run-file keys, of which later ones replace earlier ones
+        :param variables: additions to the environment
+        """
         command = [*find_program("This function"), *arguments, "--json"]
-        environment = {**program_environment(arguments[0]), "HELIOTROPE_NOTICES": "json"}
+        environment = {**program_environment(arguments[0]), **(variables or {}), "HELIOTROPE_NOTICES": "json"}
         # A Jupyter kernel sets this, and notices cannot carry colors.
         environment.pop("FORCE_COLOR", None)
         self.progress = progress or Progress()
@@ -191,7 +194,7 @@ class Process:
             case {"notice": {"sentence": sentence} as notice}:
                 line = notice.get("prefix", "") + sentence
         self._last_lines.append(line.strip())
-        self.progress.say(line)
+        self.progress.say(with_python_resume(line))
 
 
 def run(

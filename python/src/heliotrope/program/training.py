@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from heliotrope.program.arguments import Options, PathName, Settings, call_of, runs_folder
+from heliotrope.program.keywords import translate
 from heliotrope.program.process import Process
 from heliotrope.program.result import Result, finished, resume_hint
 
@@ -14,7 +15,7 @@ from heliotrope.program.result import Result, finished, resume_hint
 def train(
     settings: Settings | None = None,
     *,
-    resume: PathName | None = None,
+    resume: PathName | bool | None = None,
     runs: PathName | None = None,
     device: str | None = None,
     engine: str | None = None,
@@ -24,14 +25,23 @@ def train(
     """Run `heliotrope train`. An interrupt stops it with a checkpoint.
 
     :param settings: a run file's keys, or its path
-    :param resume: an interrupted run's name or folder
+    :param resume: an interrupted run's name or folder; `True` selects the last with these settings
     :param options: the command's other options, such as `{"verbose": True}`
-    :param keys: run-file keys, which override `settings`
+    :param keys: run-file keys, flags or [training arguments](training-arguments.md), which
+        override `settings`
     :raises HelioError: if the run does not finish
     """
     folder = runs_folder(runs)
-    named = {"resume": resume, "device": device, "engine": engine}
-    call = call_of(["train"], settings, keys, folder, named, options)
+    given = translate("train", settings, keys)
+    resume = resume or given.resume
+    has_settings = bool(settings or given.keys)
+    named: Options = {
+        "resume": (None if has_settings else "latest") if resume is True else resume,
+        "resume_same": resume is True and has_settings,
+        "device": device or given.flags.pop("device", None),
+        "engine": engine,
+    }
+    call = call_of(["train"], settings, given.keys, folder, {**given.flags, **named}, options)
     process = Process(call.arguments, call.settings)
     try:
         process.wait()
@@ -41,7 +51,11 @@ def train(
                 interrupt.add_note(resume_hint("train", _folder_of(summary, folder)))
         raise
     summary = process.result()
-    return finished(Result(_folder_of(summary, folder), summary), "train")
+    result = finished(Result(_folder_of(summary, folder), summary), "train")
+    result._defaults = given.outputs
+    if "output_dir" in given.outputs:
+        result.save_model()
+    return result
 
 
 def _folder_of(summary: Mapping[str, Any], runs: Path) -> Path:

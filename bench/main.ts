@@ -3,40 +3,30 @@ import { parseArgs } from 'node:util';
 import { classifiers } from './classifiers/index.ts';
 import { clusters } from './clusters/index.ts';
 import { standardName } from './common/aliases.ts';
-import { runWithRace } from './common/replaced.ts';
+import { removedBench, runWithRace } from './common/replaced.ts';
 import type { BenchOptions } from './common/sections.ts';
 import { community } from './community/index.ts';
 import { coordinator } from './coordinator/index.ts';
 import { dashboard } from './dashboard/index.ts';
-import { delivery } from './data/delivery.ts';
 import { data } from './data/index.ts';
 import { energy } from './energy/index.ts';
 import { engine } from './engine/index.ts';
-import { sampling } from './engine/sampling.ts';
-import { hospital } from './federated/hospital.ts';
 import { federated } from './federated/index.ts';
 import { flagship } from './flagship/index.ts';
 import { gap } from './gap/index.ts';
 import { gpuTrace } from './gpu-trace/index.ts';
 import { island } from './island/index.ts';
 import { large } from './large/index.ts';
-import { market } from './market/index.ts';
 import { memory } from './memory/index.ts';
 import { codecs } from './merge/codecs.ts';
-import { robust } from './merge/robust.ts';
 import { network } from './network/index.ts';
 import { link } from './network/link.ts';
 import { pretraining } from './pretraining/index.ts';
 import { quality } from './quality/index.ts';
-import { compareRule } from './quality/rule.ts';
 import { race } from './race/index.ts';
 import { rl } from './rl/index.ts';
 import { scaling } from './scaling/index.ts';
-import { finetune } from './sft/finetune.ts';
-import { sft } from './sft/index.ts';
-import { rates } from './sft/rates.ts';
 import { tables } from './tables/index.ts';
-import { torch } from './torch/index.ts';
 import { utilization } from './utilization/index.ts';
 import { verification } from './verification/index.ts';
 
@@ -68,50 +58,39 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   coordinator,
   dashboard,
   data,
-  delivery,
   energy,
   engine: () => engine({ ...options, profile }),
   federated,
-  finetune,
   flagship,
   gap: () => gap({ ...options, set: values.set, baselines: values.baselines, oneSeed: values['one-seed'] }),
   'gpu-trace': gpuTrace,
-  hospital,
   island,
   large,
   link,
-  market,
   memory,
   network,
   pretraining,
-  quality: () =>
-    rule === undefined ? quality({ ...options, row, oneSeed: values['one-seed'] }) : compareRule(rule, options.json),
+  quality: () => quality({ ...options, row, oneSeed: values['one-seed'] }),
   race: (given) => race({ ...given, row, repeats: values.repeats }),
-  rates: () => rates({ ...options, row }),
   rl,
-  robust,
-  sampling,
   scaling,
-  sft,
   tables,
-  torch,
   utilization,
   verification,
 };
 const name = standardName(positionals[0] ?? '');
-const bench = benches[name];
+const bench = removedBench(rule === undefined ? name : `${name} --rule`) ?? benches[name];
 if (bench === undefined) {
   console.error(`Usage: npm run bench NAME -- [--short] [--json FILE] [options]
 
 NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
-  --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a task or a half (tuning, held-out) for gap, a section for classifiers, clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
-                 one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
+  --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a table for tables,
+                 a task or a half (tuning, held-out) for gap, and otherwise a section. An unknown section lists them.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.
-  --row PATTERN  quality, rates: run only the rows whose name matches. race, classifiers: the same for the trials of --only tuning.
+  --row PATTERN  quality: run only the rows whose name matches. race, classifiers: the same for the trials of --only tuning.
   --repeats N    race: timed runs of each side (default: 3). SECTION=N sets those of one section; may be repeated.
   --seed N       community: the seed of the jobs and faults.
   --one-seed     gap, quality: run only the first seed.
@@ -119,7 +98,6 @@ Options:
                  gap: override a key of the island runs' run files; may be repeated.
                  classifiers: with --only tuning, each is a trial, as JSON with sections of the run file.
   --baselines VERSION
-                 gap: compare with the stored baselines of other sources. Each run prints its version.
-  --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
+                 gap: compare with the stored baselines of other sources. Each run prints its version.`);
   process.exitCode = 2;
 } else process.exitCode = (await runWithRace(name, bench, benches.race!, options)) ? 0 : 1;

@@ -1,5 +1,5 @@
 /**
- * Fitted to `npm run bench energy -- --only returns`: speedups of 1.37, 2.0, 2.9 and 3.1 with 2, 4, 8 and 16 islands
+ * Fitted to measured speedups of 1.37, 2.0, 2.9 and 3.1 with 2, 4, 8 and 16 islands
  * (small model, 200 steps).
  */
 const RETURNS_EXPONENT = 0.45;

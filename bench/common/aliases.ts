@@ -5,10 +5,6 @@ export const ALIASES: ReadonlyMap<string, string> = new Map([
   ['right', 'simulator-accuracy'],
   ['one-thin', 'one-slow-link'],
   ['peers', 'frameworks'],
-  ['thin-link', 'slow-link'],
 ]);
 
 export const standardName = (name: string): string => ALIASES.get(name) ?? name;
-
-/** The name under which a section's figures are published. */
-export const figureName = (name: string): string => [...ALIASES].find(([, standard]) => standard === name)?.[0] ?? name;

@@ -5,8 +5,6 @@
 export const PRINTED = {
   offered: { phrase: 'offered as', by: 'src/cli/market/provide.ts' },
   communityServes: { phrase: 'community invite', by: 'src/cli/commands/serve.ts' },
-  signalsAddress: { phrase: 'power limit signals at ', by: 'src/provider/control-loop.ts' },
-  trainedTokens: { phrase: 'trained ', by: 'src/island/node/run-island.ts' },
   quantizes: { phrase: 'quantizing the ', by: 'src/island/node/storage/fetch-base.ts' },
   pyTorchPlan: { phrase: 'PyTorch uses ', by: 'python/src/heliotrope/engine/operations.py' },
   streamedLayers: { phrase: ' streamed', by: 'python/src/heliotrope/builtin/plan.py' },

@@ -1,4 +1,4 @@
-/** Keeps the commands of sections working that `bench race` has replaced. */
+/** Commands of earlier releases: sections that `bench race` has replaced, and benchmarks that were removed. */
 import { readFileSync } from 'node:fs';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import type { Figure } from './figures.ts';
@@ -19,6 +19,31 @@ const REPLACED: ReadonlyMap<string, readonly [section: string, earlier: string, 
     ],
   ],
 ]);
+
+/** What to use instead of each removed benchmark. Version 0.6.0 has them all. */
+const REMOVED: ReadonlyMap<string, string | null> = new Map([
+  ['delivery', null],
+  ['finetune', 'gap -- --set inner.learningRate=RATE'],
+  ['hospital', null],
+  ['market', 'community'],
+  ['quality --rule', 'gap -- --set outer.averaging=NAME'],
+  ['rates', null],
+  ['robust', null],
+  ['sampling', null],
+  ['sft', 'race -- --only readme'],
+  ['torch', 'clusters'],
+]);
+
+/** A stand-in that explains the removal and fails; undefined if `name` was not removed. */
+export function removedBench(name: string): Bench | undefined {
+  const closest = REMOVED.get(name);
+  if (closest === undefined) return undefined;
+  return async () => {
+    console.error(`The benchmark "${name}" was removed. To run it, check out version 0.6.0 (commit 220cc912).`);
+    if (closest !== null) console.error(`The closest current one is: npm run bench ${closest}`);
+    return false;
+  };
+}
 
 /** Runs a benchmark, and the race for those of the selected sections that it has replaced. */
 export async function runWithRace(name: string, bench: Bench, race: Bench, options: BenchOptions): Promise<boolean> {

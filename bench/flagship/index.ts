@@ -12,11 +12,11 @@
 import { fork } from 'node:child_process';
 import path from 'node:path';
 import { findPyTorch } from '../common/pytorch.ts';
+import { buildDashboard } from '../common/run-folder.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
 import { type Definition, writeDefinitions } from '../common/wordnet.ts';
 import { sourceVersion, stored } from '../sft/cache.ts';
 import { BASE, conversations, FULL, SHORT } from '../sft/material.ts';
-import { buildDashboard } from '../sft/our-run.ts';
 import type { Arm } from './arm.ts';
 import type { Outcome } from './islands.ts';
 import { changingFigure, handOverFigures } from './report.ts';

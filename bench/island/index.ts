@@ -10,7 +10,6 @@ import { hasGpu, runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
 import { pauseFigures } from './pause.ts';
 import { compareQuantizations } from './quantization.ts';
-import { compareStreaming } from './streaming.ts';
 import { type IslandRun, runIsland } from './whole-island.ts';
 
 /**
@@ -54,7 +53,7 @@ const LENGTHS = {
 
 export async function island(options: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
-  const others = [{ id: 'quantization' }, { id: 'streaming' }, { id: 'pause' }] as const;
+  const others = [{ id: 'quantization' }, { id: 'pause' }] as const;
   const sections = chosen([...SECTIONS, ...others], options.only);
   if (sections === undefined) return false;
   const python = findPyTorch();
@@ -69,7 +68,6 @@ export async function island(options: BenchOptions): Promise<boolean> {
   const figures: Figure[] = [];
   for (const section of sections) {
     if (section.id === 'quantization') figures.push(...(await compareQuantizations(TEXT, python, options.short)));
-    else if (section.id === 'streaming') figures.push(...compareStreaming(TEXT, python, options.short));
     else if (section.id === 'pause') figures.push(...(await pauseFigures(TEXT, python, options.short)));
     else figures.push(...(await compare(section, length, python, gpu)));
   }

@@ -1,7 +1,7 @@
 /** The loss curves of the islands and the baseline, above one bar for each island's merges, as a standalone SVG file. */
 import { escapeHtml } from '../../src/util/html.ts';
-import { lineChartSvg, MARGIN } from '../quality/chart.ts';
 import type { History } from './history.ts';
+import { lineChartSvg, MARGIN } from './line-chart.ts';
 
 const [WIDTH, CURVES_HEIGHT, BAR_HEIGHT] = [760, 320, 14];
 /** The axis ends at this multiple of the baseline's last loss. The far higher first losses would hide the gap. */

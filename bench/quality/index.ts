@@ -1,10 +1,9 @@
 import path from 'node:path';
-import { makeFolder } from '../../src/util/files.ts';
 import { publish } from '../common/figures.ts';
 import { type BenchOptions, chosen } from '../common/sections.ts';
 import { sections } from './plan.ts';
 import { Results, runTrials } from './pool.ts';
-import { figuresOf, readPage, writeReport } from './report.ts';
+import { figuresOf } from './report.ts';
 import type { Trial } from './trial.ts';
 
 interface QualityOptions extends BenchOptions {
@@ -15,14 +14,14 @@ interface QualityOptions extends BenchOptions {
 }
 
 /**
- * Training quality: compares every setting with synchronous data-parallel training, by the method that
- * heads its report in runs/quality/. Results are cached, so an interrupted run resumes.
+ * Training quality: compares M equal islands with synchronous data-parallel training on M times the batch size, with the
+ * same steps, tokens and initial weights. The method is in docs/results/training.md#quality. Results are cached, so an
+ * interrupted run resumes; delete runs/quality/ after changing the product.
  */
 export async function quality({ short, json, only, row, oneSeed }: QualityOptions): Promise<boolean> {
   const startedAt = new Date();
   const root = path.resolve(import.meta.dirname, '../..');
-  const all = sections(short);
-  const plan = chosen(all, only);
+  const plan = chosen(sections(short), only);
   if (plan === undefined) return false;
   const results = new Results(path.join(root, 'runs/quality/results.jsonl'));
   const trials = new Map<string, Trial>();
@@ -37,7 +36,9 @@ export async function quality({ short, json, only, row, oneSeed }: QualityOption
     }
   }
   const open = [...trials.values()].filter((trial) => results.of(trial) === undefined);
-  console.error(`${trials.size} runs, ${trials.size - open.length} cached.`);
+  console.error(
+    `${plan.map(({ title }) => title).join('\n')}\n${trials.size} runs, ${trials.size - open.length} cached.`,
+  );
   let done = 0;
   await runTrials(open, (trial, outcome) => {
     done++;
@@ -46,11 +47,6 @@ export async function quality({ short, json, only, row, oneSeed }: QualityOption
     results.keep(trial, outcome);
     console.error(`${done}/${open.length} ${label}: ${outcome.test.toFixed(4)} in ${outcome.wallS.toFixed(0)} s`);
   });
-  const folder = path.join(root, short ? 'runs/quality/short' : 'runs/quality');
-  makeFolder(folder);
-  const page = readPage(folder);
-  writeReport(folder, all, results, page);
-  publish('quality', startedAt, figuresOf(all, results, page), json);
-  console.error(`Tables and plots: ${path.relative(process.cwd(), path.join(folder, 'quality.md'))}`);
+  publish('quality', startedAt, figuresOf(plan, results), json);
   return true;
 }

@@ -7,7 +7,6 @@ import type { Schedule } from '../../src/ml/training/schedule.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import { unpack } from '../../src/outer/fragments/fragments.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { seededRandom } from '../../src/util/random.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';
 import { runVirtually } from './virtual-run.ts';
@@ -49,11 +48,10 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   const sources = sourcesOf(trial);
   const alone = who !== 'islands';
   const schedule: Schedule = {
-    shape: trial.endless ? 'inverse-time' : 'cosine',
+    shape: 'cosine',
     warmUpSteps: trial.inner.warmUpSteps ?? 20,
     totalSteps: steps,
     finalShare: 0.05,
-    holdSteps: trial.inner.holdSteps ?? 150,
   };
   const trainers: Trainer[] = [];
   for (let m = 0; m < (alone ? 1 : islands); m++) {
@@ -103,11 +101,6 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     sources,
     speeds: trial.speeds,
     latencyS: trial.latencyS,
-    lost: trial.lost,
-    attack: trial.attack,
-    regions: trial.regions,
-    slowUpBitsPerS: trial.slowUpBitsPerS,
-    random: seededRandom(trial.seed, 77),
   });
   requireValid(trial, outcome.merges, outcome.mergedTokens, tokensPerStep);
   return {
@@ -126,7 +119,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
 function requireValid(trial: Trial, merges: number, mergedTokens: number, tokensPerStep: number): void {
   if (merges === 0) throw new Error('invalid: nothing was merged');
   const expected = trial.islands * trial.steps * tokensPerStep;
-  const even = trial.lost === 0 && trial.speeds.length === 1 && trial.slowUpBitsPerS === undefined;
+  const even = trial.speeds.length === 1;
   if (even && mergedTokens < 0.9 * expected)
     throw new Error(`invalid: ${Math.round((100 * mergedTokens) / expected)} % of the tokens were merged`);
 }

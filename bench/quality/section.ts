@@ -4,13 +4,9 @@ import type { Trial } from './trial.ts';
 
 export interface Row {
   readonly name: string;
-  /** The row's x value in the plot. */
-  readonly x?: number;
-  /** The row's series, if the plot has several. */
-  readonly line?: string;
   /** Name of the baseline row, if it differs from the section's. */
   readonly beside?: string;
-  /** A second baseline, reported below the table. */
+  /** Name of a second baseline row. */
   readonly alsoBeside?: string;
   /** Maximum gap to the baseline, in percent. */
   readonly target?: number;
@@ -22,9 +18,6 @@ export interface Section {
   readonly title: string;
   /** Name of the baseline row. */
   readonly baseline?: string;
-  readonly axis?: { readonly label: string; readonly logarithmic?: boolean };
-  /** The split to report; test by default. Sections that tune settings use the validation split. */
-  readonly half?: 'validation';
   readonly seeds: readonly number[];
   readonly rows: readonly Row[];
 }

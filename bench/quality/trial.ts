@@ -25,25 +25,10 @@ export interface Trial {
   readonly outer: Partial<OuterSettings>;
   /** mixed: every island samples all documents (IID). own-documents: each island has different documents. */
   readonly shards: 'mixed' | 'own-documents';
-  /** Probability that an update is lost in transit. */
-  readonly lost: number;
-  /** Attack performed by the first quarter of the islands; none by default. */
-  readonly attack?: Attack;
   /** Steps per virtual second of each island; a shorter list repeats. */
   readonly speeds: readonly number[];
   /** Virtual seconds for a merge result to reach the islands. */
   readonly latencyS: number;
-  /** Use the open-ended learning rate schedule instead of a cosine decay over `steps`. */
-  readonly endless?: true;
-  /** Region size, and the number of averaging steps per round, including the global merge. */
-  readonly regions?: Regions;
-  /** Upload bandwidth of the last quarter of the islands; unlimited by default. */
-  readonly slowUpBitsPerS?: number;
-}
-
-export interface Regions {
-  readonly islands: number;
-  readonly merges: number;
 }
 
 export interface TrialResult {
@@ -68,8 +53,6 @@ export type Inner = {
   readonly warmUpSteps?: number;
   /** Default [0.9, 0.95]. */
   readonly betas?: readonly [number, number];
-  /** For an open-ended run: the step at which the learning rate starts to decay. */
-  readonly holdSteps?: number;
 } & (
   | { readonly kind: 'adamw'; readonly rate: number }
   | {
@@ -80,17 +63,13 @@ export type Inner = {
     }
 );
 
-/** sign-flip: update × −4. scaling: update × 100. noise: adds Gaussian noise with 100 times the update's norm. */
-export type Attack = 'sign-flip' | 'scaling' | 'noise';
-
-export type CorpusName = 'austen' | 'moby-dick';
-export type SizeName = 'small' | 'wide';
+export type CorpusName = 'austen';
+export type SizeName = 'small';
 
 export const SIZES: Readonly<
   Record<SizeName, { layers: number; width: number; heads: number; context: number; batch: number; vocabulary: number }>
 > = {
   small: { layers: 2, width: 64, heads: 4, context: 64, batch: 8, vocabulary: 512 },
-  wide: { layers: 2, width: 256, heads: 4, context: 64, batch: 8, vocabulary: 512 },
 };
 
 export const batchOf = ({ model, batch }: Pick<Trial, 'model' | 'batch'>): number => batch ?? SIZES[model].batch;

@@ -1,20 +1,17 @@
 /**
  * Trains real models on the simulator's coordinator and island drivers. The network is idealized, so that a trial
- * changes one thing at a time: messages arrive instantly, and the only delays and losses are those in the options.
+ * changes one thing at a time: messages arrive instantly, and the only delay is the one in the options.
  */
 
 import type { MeasuredLink } from '../../src/coordinator/core/schedule/overlap.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
-import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
-import { explainedStatus } from '../../src/protocol/status.ts';
 import { Timeline } from '../../src/simulate/core/timeline.ts';
 import { Connection } from '../../src/simulate/network/connection.ts';
 import { Pipe } from '../../src/simulate/network/pipe.ts';
 import type { TransferProgress } from '../../src/simulate/network/stream.ts';
 import { CoordinatorDriver } from '../../src/simulate/world/coordinator-driver.ts';
 import { IslandDriver } from '../../src/simulate/world/island-driver.ts';
-import type { IslandHome } from '../../src/simulate/world/island-home.ts';
 import type { Sent, Upstream } from '../../src/simulate/world/member.ts';
 import { TrialModel, type TrialModelOptions } from './trial-model.ts';
 
@@ -24,12 +21,6 @@ export interface VirtualOptions extends TrialModelOptions {
   readonly speeds: readonly number[];
   /** Delay from a merge to its arrival at the islands. */
   readonly latencyS: number;
-  /** Upload bandwidth of the last quarter of the islands. Unlimited by default. */
-  readonly slowUpBitsPerS?: number | undefined;
-  /** Ends the run after this many merged tokens. */
-  readonly tokens?: number;
-  /** The owners' policies and their polling interval. By default, islands always train. */
-  readonly rules?: { readonly everyMs: number; readonly trains: (island: number, atMs: number) => boolean };
 }
 
 export interface VirtualOutcome {
@@ -45,20 +36,17 @@ export interface VirtualOutcome {
 }
 
 const TICK_MS = 250;
-/** The tick interval while all islands are paused. */
-const QUIET_TICK_MS = 5_000;
-const PAUSED = explainedStatus('away', 'dirty-power', null);
 /** The order of simultaneous events. Islands follow in the order of their numbers. */
-const RANK = { computed: 0, rules: 1, delayed: 2, tick: 3, islands: 4 } as const;
+const RANK = { computed: 0, delayed: 2, tick: 3, islands: 4 } as const;
 
 export async function runVirtually(options: VirtualOptions): Promise<VirtualOutcome> {
-  const { fragments, trainers, speeds, rules, slowUpBitsPerS } = options;
+  const { fragments, trainers, speeds } = options;
   if (options.outer.sampling !== undefined) throw new Error('trials do not support sampling: use `trainWorld`');
   const timeline = new Timeline();
   const delay = (ms: number, deliver: () => void): void =>
     timeline.at(timeline.nowMs + ms, deliver, undefined, RANK.delayed);
   const stepMsOf = (index: number): number => 1000 / speeds[index % speeds.length]!;
-  const model = new TrialModel(options, (index, event) => islands[index]!.dispatchAfterStep(event));
+  const model = new TrialModel(options);
   const elements = fragments.reduce((sum, fragment) => sum + fragment.elements, 0);
   let [mergedTokens, upBytes] = [0, 0];
 
@@ -72,23 +60,13 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
     },
   });
 
-  const uplinkOf = (index: number): Upstream => {
-    const upBitsPerS = index >= (3 * trainers.length) / 4 ? slowUpBitsPerS : undefined;
-    return {
-      greeting: [...coordinator.greeting, { kind: 'region', merges: options.regions?.merges ?? 1 }],
-      dispatch(event) {
-        if (event.kind === 'ready' && upBitsPerS !== undefined)
-          coordinator.dispatch({ kind: 'link', island: event.island, upBitsPerS });
-        coordinator.dispatch(event);
-      },
-      contribute(contributed, encoded) {
-        const bytes = encoded!.payload.length;
-        upBytes += bytes;
-        if (model.isLost(encoded!)) return;
-        if (upBitsPerS === undefined) coordinator.contribute(contributed, encoded);
-        else delay((8_000 * bytes) / upBitsPerS, () => coordinator.contribute(contributed, encoded));
-      },
-    };
+  const upstream: Upstream = {
+    greeting: coordinator.greeting,
+    dispatch: (event) => coordinator.dispatch(event),
+    contribute(contributed, encoded) {
+      upBytes += encoded!.payload.length;
+      coordinator.contribute(contributed, encoded);
+    },
   };
 
   const islands: readonly IslandDriver[] = trainers.map((_, index) => {
@@ -96,11 +74,11 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
     const connection = new InstantConnection(timeline, 1_000 * options.latencyS);
     const island = new IslandDriver({
       described: { name, stepMs: stepMsOf(index), upBitsPerS: Infinity, downBitsPerS: Infinity, roundTripMs: 0 },
-      ...{ connection, upstream: uplinkOf(index), timeline, fragments, reportMs: 0, rank: RANK.islands + index },
+      ...{ connection, upstream, timeline, fragments, reportMs: 0, rank: RANK.islands + index },
       tokensPerStep: options.sources[index]!(0).count,
       // The coordinator's evaluations are unused: the trial evaluates the final model itself.
       learning: { learner: () => model.islands[index]!, measure: async () => ({ lossSum: 1, tokens: 1 }) },
-      home: rules && ruledHome(() => rules.trains(index, timeline.nowMs)),
+      home: undefined,
     });
     const take = (sent: Sent): void => {
       if (sent.kind === 'message') island.dispatch({ kind: 'told', message: sent.message });
@@ -113,16 +91,10 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
   });
 
   const tick = (): void => {
-    const afterMs = islands.every(({ isPaused }) => isPaused) ? QUIET_TICK_MS : TICK_MS;
-    timeline.at(timeline.nowMs + afterMs, tick, undefined, RANK.tick);
+    timeline.at(timeline.nowMs + TICK_MS, tick, undefined, RANK.tick);
     coordinator.dispatch({ kind: 'tick' });
   };
-  const applyRules = (): void => {
-    timeline.at(timeline.nowMs + rules!.everyMs, applyRules, undefined, RANK.rules);
-    for (const island of islands) island.heedHome();
-  };
   timeline.at(TICK_MS, tick, undefined, RANK.tick);
-  if (rules !== undefined) timeline.at(0, applyRules, undefined, RANK.rules);
   for (const island of islands) island.start(0);
   do {
     await model.idle;
@@ -141,29 +113,17 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
   };
 }
 
-const settingsOf = ({ outer, steps, tokens, fragments, trainers, sources, lost }: VirtualOptions): RunSettings => ({
+const settingsOf = ({ outer, steps, fragments, trainers, sources }: VirtualOptions): RunSettings => ({
   outer,
   steps,
   tokensPerStep: sources[0]!(0).weights.length,
   expectedIslands: trainers.length,
-  stop: { tokens },
+  stop: {},
   evaluation: { everyMerges: 1e9, parts: 1 },
   checkpointEveryMerges: 1e9,
-  // The time that a merge waits for a lost update.
   leaseMs: 2_000,
   gatherMs: 60_000,
-  // With fallback codecs, the coordinator would mistake a lost update for a slow upload and skip its island for many
-  // merges.
-  upCodecs: lost > 0 ? [] : upCodecsOf(outer, fragments),
-});
-
-const ruledHome = (trains: () => boolean): IslandHome => ({
-  live: () => {},
-  get rest() {
-    return trains() ? null : PAUSED;
-  },
-  speedShare: 1,
-  totals: NO_TOTALS,
+  upCodecs: upCodecsOf(outer, fragments),
 });
 
 /** Delivers synchronously, or as the next event if the payload is still being computed. */

@@ -7,7 +7,7 @@ import { runWithRace } from '../../bench/common/replaced.ts';
 import type { BenchOptions } from '../../bench/common/sections.ts';
 import { sections } from '../../bench/quality/plan.ts';
 import { Results } from '../../bench/quality/pool.ts';
-import { figuresOf, readPage, writeReport } from '../../bench/quality/report.ts';
+import { figuresOf } from '../../bench/quality/report.ts';
 
 const BENCH = path.resolve(import.meta.dirname, '../../bench');
 const COUNTS = { parameters: 1, bytesPerIsland: 1, tokensPerIsland: 1, merges: 1, goodput: 1, virtualS: 1, wallS: 1 };
@@ -46,28 +46,27 @@ it("writes the figures of a benchmark's own and its replaced sections to one fil
 });
 
 it.each([
-  ['slow-link', 'quality.thin-link.all-int4'],
-  ['codecs', 'quality.codecs.f32'],
-])('the quality section %s keeps its figure ids', (id, figureId) => {
-  const section = sections(false).find((each) => each.id === id)!;
-  const results = new Results(path.join(temporaryFolder(), 'results.jsonl'));
-  results.keep({ ...section.rows[0]!.trial, seed: 1 }, { validation: 3, test: 3, ...COUNTS });
-  expect(figuresOf([section], results, new Map())[0]!.id).toBe(figureId);
+  [['sft'], /"sft" was removed.*220cc912.*\n.*npm run bench race -- --only readme/],
+  [['quality', '--rule', 'median'], /"quality --rule" was removed.*\n.*npm run bench gap/],
+])('says what became of the removed benchmark %j', (args, message) => {
+  const { status, stderr } = spawnSync(process.execPath, [path.join(BENCH, 'main.ts'), ...args], { encoding: 'utf8' });
+  expect(stderr).toMatch(message);
+  expect(status).toBe(1);
 });
 
-it('a quality run without new results leaves the existing report unchanged', () => {
-  const folder = temporaryFolder();
-  const reportOf = (results: Results): string => {
-    writeReport(folder, sections(false), results, readPage(folder));
-    return readFileSync(path.join(folder, 'quality.md'), 'utf8');
-  };
-  const measured = new Results(path.join(folder, 'measured.jsonl'));
-  for (const { rows, seeds } of sections(false).filter(({ id }) => id.startsWith('default-'))) {
-    for (const [i, { trial }] of rows.entries()) {
-      for (const seed of seeds) measured.keep({ ...trial, seed }, { validation: 3, test: 3 + i / 7 + seed, ...COUNTS });
-    }
+it('quality compares islands with both baselines, over the seeds that both sides have', () => {
+  const section = sections(false).find(({ id }) => id === 'default-400')!;
+  const results = new Results(path.join(temporaryFolder(), 'results.jsonl'));
+  const losses = { 'data-parallel, 4': [4], 'one-worker MuLoCo, 4': [2, 2], '4 islands': [5, 3] };
+  for (const [name, bySeed] of Object.entries(losses)) {
+    const { trial } = section.rows.find((row) => row.name === name)!;
+    for (const [i, test] of bySeed.entries())
+      results.keep({ ...trial, seed: i + 1 }, { validation: 9, test, ...COUNTS });
   }
-  const existing = reportOf(measured);
-  expect(existing).toMatch(/^\| 4 islands \|.*^- \*4 islands\* vs\./ms);
-  expect(reportOf(new Results(path.join(folder, 'none.jsonl')))).toBe(existing);
+  const figures = Object.fromEntries(figuresOf([section], results).map((figure) => [figure.id, figure]));
+  expect(figures).toMatchObject({
+    'quality.default-400.4-islands': { value: 4 },
+    'quality.default-400.4-islands.gap': { value: 25, met: false },
+    'quality.default-400.4-islands.second-gap': { value: 100, met: null },
+  });
 });

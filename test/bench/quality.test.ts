@@ -1,9 +1,14 @@
 import { expect, it } from 'vitest';
-import { lossesOf } from '../../bench/energy/curtail-training.ts';
 import { runTrial } from '../../bench/quality/run-trial.ts';
-import { auto, base, streaming } from '../../bench/quality/trials.ts';
-import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
+import { base } from '../../bench/quality/trials.ts';
+import { chooseSettings } from '../../src/outer/strategies.ts';
 import { firstVariants } from '../soak.ts';
+
+const twoIslands = (outer: object, latencyS = 0) => {
+  const rule = chooseSettings({ islands: 2, steps: 12, inner: 'muon', innerSteps: 1 });
+  return base('small', 12, 2, { outer: { ...rule, ...outer }, latencyS });
+};
+const STREAMING = { innerSteps: 8, fragments: 4, overlapSteps: 2, localShare: 0.5, upCodec: 'e3m0' };
 
 let untrained: ReturnType<typeof runTrial> | undefined;
 
@@ -12,9 +17,9 @@ let untrained: ReturnType<typeof runTrial> | undefined;
  */
 it.each(
   firstVariants(1, [
-    ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
-    ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
-    ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
+    ['rounds', twoIslands({ innerSteps: 4 })],
+    ['shared momentum', twoIslands({ innerSteps: 3, shareMomentumEvery: 2 })],
+    ['streaming fragments', twoIslands(STREAMING, 1)],
   ] as const),
 )('islands keep merging until the end of a trial: %s', async (_, trial) => {
   untrained ??= runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
@@ -23,27 +28,4 @@ it.each(
   // With streaming fragments, some work of the last steps arrives too late to be merged.
   expect(result.goodput).toBeGreaterThan(0.8);
   expect(result.test).toBeLessThan((await untrained).test - 0.1);
-});
-
-it('a lost update costs one round and does not affect later ones', async () => {
-  const trial = auto('small', 60, 4, { innerSteps: 3, graceS: 60 }, { lost: 0.25, batch: 1 });
-  const { goodput } = await runTrial({ ...trial, seed: 2 });
-  expect(goodput).toBeGreaterThan(0.5);
-});
-
-it('sites that take turns according to grid intensity upload their partial work', async () => {
-  const origin = { quality: 'assumed', method: 'typed in a test' } as const;
-  const turns = (turn: number) =>
-    seriesOf(
-      0,
-      HOUR_MS,
-      Array.from({ length: 200 }, (_, i) => (i % 3 === turn ? 50 : 500)),
-      origin,
-    );
-  const sites = { grids: [0, 1].map(turns), startMs: 0, siteHours: 4, stepsPerHour: 6, thresholdG: 100 };
-  const { sites: loss, merges, merged } = await lossesOf(sites, 1);
-  expect(merges).toBeGreaterThanOrEqual(4);
-  // Work in progress at the end is not merged.
-  expect(merged).toBeGreaterThan(0.8);
-  expect(loss).toBeLessThan(Math.log(512));
 });

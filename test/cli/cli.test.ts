@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { lineChart } from '../../bench/quality/chart.ts';
+import { lineChart } from '../../bench/pretraining/line-chart.ts';
 import { isOldCommand } from '../../src/cli/common/renamed.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';

@@ -7,7 +7,7 @@ import { IS_SOAK } from '../soak.ts';
 const run = promisify(execFile);
 const WALK = path.join(import.meta.dirname, 'walk.ts');
 
-/** 614 million parameters, 2.29 GiB; `npm run bench coordinator -- --only large` does the same with a billion. */
+/** 614 million parameters, 2.29 GiB. */
 const LAYERS = '9';
 const MAX_BYTES = 2 ** 30;
 

@@ -7,7 +7,7 @@ import { CHEATS, checkedRounds } from './rounds.ts';
 
 /**
  * The check of whole rounds, for islands that cannot commit to steps. Detection rates are measured on real training
- * rounds; profit follows from the market's rules. `npm run bench market` prints these figures too, and gave them their ids.
+ * rounds; profit follows from the market's rules.
  */
 
 const RATES = [0, 0.25, 0.5, 1, 2];

@@ -23,7 +23,7 @@ import { benchmarkTraining, type TrainingBenchmark } from '../doctor/training-be
 
 /** A typical intercontinental round-trip time. */
 const ROUND_TRIP_S = 0.08;
-/** Measured share of a TCP send buffer that holds in-flight data (`npm run bench network -- --only links`). */
+/** Share of a TCP send buffer that holds in-flight data, measured on emulated high-latency links. */
 const IN_FLIGHT_SHARE = 0.6;
 const ENOUGH_BITS_PER_S = 1e9;
 

@@ -24,7 +24,7 @@ export function elasticFineTuneOf(
   return follows && isFineTune(run) && inner !== 'sgd' ? inner : undefined;
 }
 
-/** The widest base model on which LoRA's default learning rate was checked (docs/results/training.md). */
+/** The widest base model on which LoRA's default learning rate was checked, in runs of 12 steps against AdamW. */
 export const MAX_MEASURED_WIDTH = 2_048;
 
 /** AdamW's customary learning rates: Unsloth's and Axolotl's for LoRA, LlamaFactory's for DPO with it, else TRL's. */
@@ -52,7 +52,7 @@ const MAX_SHORT_RUN_FACTOR = 2;
 
 /**
  * Muon's steps have a fixed norm, so a short run ends before its adapters have grown. This was measured only for plain
- * supervised LoRA on a published model (`npm run bench sft`), so it fades out for narrower and much wider ones.
+ * supervised LoRA on SmolLM2-135M-Instruct, for 18 steps, so it fades out for narrower and much wider models.
  */
 function shortRunFactor(file: RunFile, width: number): number {
   if (file.model.lora === undefined || !isPlainFineTune(file)) return 1;

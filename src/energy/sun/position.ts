@@ -67,7 +67,7 @@ function celestial(atMs: number) {
 }
 
 /**
- * Solar position, within 0.01° of NREL's SPA from 1990 to 2060 (`npm run bench energy -- --only sun`).
+ * Solar position, within 0.01° of NREL's SPA from 1990 to 2060 (test/energy/sun/position.test.ts).
  *
  * @param atMs Unix time, ms
  * @param air conditions for refraction; default: the standard atmosphere at the location's altitude

@@ -1,4 +1,4 @@
-/** Fifteen real homes over a year: for the test and for `npm run bench energy -- --only homes`. */
+/** Fifteen real homes over a year: for the test and for `npm run bench energy -- --only solar-share`. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { accountInterval } from '../../../bench/energy/account-interval.ts';

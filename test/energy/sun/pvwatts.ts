@@ -1,4 +1,4 @@
-/** Compares our hourly output with that of PVWatts v5, for the tests and `npm run bench energy -- --only sun`. */
+/** Compares our hourly output with that of PVWatts v5. */
 
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import {

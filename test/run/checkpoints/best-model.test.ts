@@ -12,7 +12,7 @@ it('keeps the last model if a few validation tokens favor an earlier one', () =>
 
 it.each([
   ['more validation tokens', EARLIER, { lastLoss: LAST, partTokens: [160, 80] }, true],
-  // Measured by `npm run bench sft`, whose third epoch overfits.
+  // Measured in a LoRA fine-tune of SmolLM2-135M-Instruct, whose third epoch overfits.
   ['a small difference on long answers', 1.0081, { lastLoss: 1.0187, partTokens: [3_891] }, true],
   ['a larger difference', EARLIER, { lastLoss: 1.5, partTokens: [16, 8] }, true],
   ['a table, whose loss has no unit', EARLIER, { lastLoss: LAST, partTokens: [16, 8] }, false],

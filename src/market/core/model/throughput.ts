@@ -4,8 +4,8 @@ import { chosenPlan, type GpuMachine, type GpuNeeds } from './gpu-plans.ts';
 
 /**
  * The throughput estimate behind a bid: tokens per second of wall time, sustained over whole rounds. It combines the
- * provider's measured speed at the model's size with the run's cost per token and per round. `npm run bench market --
- * --only earnings` compares it with real runs.
+ * provider's measured speed at the model's size with the run's cost per token and per round. `npm run bench
+ * community` compares the resulting quotes with real jobs' costs.
  */
 
 const flop = z.number().min(1).max(1e18);

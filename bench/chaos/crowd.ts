@@ -1,6 +1,6 @@
 import { setPriority } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { STRANGER_KINDS, strangers } from '../coordinator/strangers.ts';
+import { STRANGER_KINDS, strangers } from '../../test/shared/strangers.ts';
 
 /**
  * `node crowd.ts PORT PER_SECOND`: opens unauthenticated connections of every kind at the given rate, from many

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Random } from '../../src/util/random.ts';
 import { startPostgres } from '../../test/services/postgres.ts';
-import { FaultProxy } from './fault-proxy.ts';
+import { FaultProxy } from '../../test/shared/fault-proxy.ts';
 import type { Processes } from './processes.ts';
 
 /** Faults for a coordinator on the public internet: unauthenticated connections and an unreliable database link. */

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
-import { CuttableProxy } from './cuttable-proxy.ts';
+import { CuttableProxy } from '../../test/shared/cuttable-proxy.ts';
 import type { TimedRecord } from './uptime.ts';
 
 /** Runs a coordinator and its islands as separate CLI processes, with methods to inject faults. */

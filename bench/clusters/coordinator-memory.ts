@@ -1,9 +1,9 @@
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import type { TensorSource } from '../../src/ml/tensor/tensor-source.ts';
 import { compact } from '../../src/util/format.ts';
+import { syntheticIsland, uploadModel } from '../../test/shared/synthetic-island.ts';
 import type { Section } from '../common/sections.ts';
 import { Deployment, peakBytesOf, withStores } from './deployment.ts';
-import { syntheticIsland, uploadModel } from './synthetic-island.ts';
 
 const TARGET_GB = 0.5;
 const [ISLANDS, WORKERS, TENSORS] = [2, 2, 8];

@@ -3,10 +3,10 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { orUndefined } from '../../src/util/attempt.ts';
+import { OUTER, replay, SLICE_ELEMENTS } from '../../test/shared/replay.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import type { Section } from '../common/sections.ts';
 import { Deployment, withStores } from './deployment.ts';
-import { OUTER, replay, SLICE_ELEMENTS } from './replay.ts';
 
 const [ISLANDS, WORKERS] = [2, 2];
 const ELEMENTS = 2.5 * SLICE_ELEMENTS;

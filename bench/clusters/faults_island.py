@@ -1,4 +1,4 @@
-"""An island of two ranks for `faults.ts`. Each step subtracts the vector of `replay.ts`.
+"""An island of two ranks for `faults.ts`. Each step subtracts the vector of `test/shared/replay.ts`.
 
 Usage: python faults_island.py LINK INDEX ELEMENTS FOLDER
 

@@ -10,7 +10,7 @@ import type { Lease, Payment } from '../../src/market/core/model/state.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { nameIn } from '../../src/run-folder/run-identity.ts';
-import { auditMerges } from '../chaos/merge-audit.ts';
+import { auditMerges } from '../../test/shared/merge-audit.ts';
 import type { Server } from './server.ts';
 
 export interface Findings {

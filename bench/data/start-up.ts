@@ -12,10 +12,10 @@ import { fetchHubTokenizer } from '../../src/hub/model.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { seededRandom } from '../../src/util/random.ts';
+import { QWEN3_8B, syntheticRepository } from '../../test/shared/synthetic-model.ts';
 import type { Figure } from '../common/figures.ts';
 import { buildDashboard, recordsOf } from '../common/run-folder.ts';
 import type { BenchOptions } from '../common/sections.ts';
-import { QWEN3_8B, syntheticRepository } from '../large/synthetic-model.ts';
 import { descendantsCpuS } from '../sft/cpu-time.ts';
 import { BASE } from '../sft/material.ts';
 

@@ -4,13 +4,13 @@ import path from 'node:path';
 import { requireDiskSpace } from '../../src/util/disk-space.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+import { MockHub } from '../../test/shared/mock-hub.ts';
+import { QWEN3_1B, QWEN3_8B, syntheticRepository } from '../../test/shared/synthetic-model.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import type { BenchOptions } from '../common/sections.ts';
-import { MockHub } from './mock-hub.ts';
 import { BASE, push, restart, type Setup, start } from './stages.ts';
-import { QWEN3_1B, QWEN3_8B, syntheticRepository } from './synthetic-model.ts';
 
 /**
  * `npm run bench large`: takes a model with the shape of Qwen3-8B and random weights through `serve`, `join`, a real

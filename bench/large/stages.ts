@@ -8,12 +8,12 @@ import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+import { type MockHub, PART_BYTES } from '../../test/shared/mock-hub.ts';
 import type { Figure } from '../common/figures.ts';
 import { PRINTED } from '../common/printed-phrases.ts';
 import { ask, begin, type Ended } from '../memory/command.ts';
 import { watchDisk } from './disk-peak.ts';
 import { memoryCap } from './memory-cap.ts';
-import { type MockHub, PART_BYTES } from './mock-hub.ts';
 
 /** The stages of the benchmark. The host and the island have separate folders, as on two machines. */
 

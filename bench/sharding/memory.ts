@@ -14,9 +14,9 @@ import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { PIECE_ELEMENTS } from '../../src/util/floats.ts';
 import { childPids } from '../../src/util/process-usage.ts';
+import { CROWDED, crowdedRanks } from '../../test/shared/crowded-ranks.ts';
 import type { Figure } from '../common/figures.ts';
 import { PRINTED } from '../common/printed-phrases.ts';
-import { CROWDED, crowdedRanks } from './crowded-ranks.ts';
 
 const RANKS = 4;
 const MAX_RATIO = 0.35;

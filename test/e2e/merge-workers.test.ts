@@ -2,8 +2,6 @@ import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WebSocket } from 'ws';
-import { initialOf, OUTER, replay, SLICE_ELEMENTS } from '../../bench/clusters/replay.ts';
-import { syntheticIsland, uploadModel } from '../../bench/clusters/synthetic-island.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { HostPort } from '../../src/listener/port.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
@@ -15,6 +13,8 @@ import { runMergeWorker } from '../../src/run/merge-workers/worker.ts';
 import { freePort } from '../services/ports.ts';
 import { startPostgres } from '../services/postgres.ts';
 import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
+import { initialOf, OUTER, replay, SLICE_ELEMENTS } from '../shared/replay.ts';
+import { syntheticIsland, uploadModel } from '../shared/synthetic-island.ts';
 import { IS_SOAK } from '../soak.ts';
 import { type Running, runWarm, scratch, start } from './command.ts';
 

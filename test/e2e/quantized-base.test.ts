@@ -1,13 +1,13 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { QWEN3_46M, syntheticRepository } from '../../bench/large/synthetic-model.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
 import { invite } from '../../src/cli/commands/invite.ts';
 import { BaseCache, baseCacheFolder } from '../../src/island/node/storage/base-cache.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { PYTHON } from '../pytorch/python.ts';
+import { QWEN3_46M, syntheticRepository } from '../shared/synthetic-model.ts';
 import { IS_SOAK } from '../soak.ts';
 import { scratch, tinyRun } from './command.ts';
 import { expectVerified, verifiedRun, WAIT } from './verified-run.ts';

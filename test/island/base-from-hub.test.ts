@@ -3,8 +3,6 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSy
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { MockHub } from '../../bench/large/mock-hub.ts';
-import { QWEN3_46M, syntheticRepository } from '../../bench/large/synthetic-model.ts';
 import { baseFromHub } from '../../src/api/base-from-hub.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { readHubBase } from '../../src/hub/base-ranges.ts';
@@ -20,6 +18,8 @@ import { offerBase } from '../../src/run/prepare/base-offer.ts';
 import { frozenFile } from '../../src/run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { HelioError } from '../../src/util/errors.ts';
+import { MockHub } from '../shared/mock-hub.ts';
+import { QWEN3_46M, syntheticRepository } from '../shared/synthetic-model.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-hub-base-'));
 const repository = syntheticRepository({ ...QWEN3_46M, num_hidden_layers: 1, vocab_size: 6_000 });

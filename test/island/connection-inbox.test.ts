@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
 import { ConnectionInbox, TaskAbandoned } from '../../src/island/core/session/inbox.ts';
 import type { Assignment } from '../../src/island/core/trainer-interface.ts';
@@ -9,6 +8,7 @@ import { IslandSession } from '../../src/island/runtime.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { hosted } from '../coordinator/hosted.ts';
+import { CuttableProxy } from '../shared/cuttable-proxy.ts';
 import { fakeHost, fakeTrainer, idleExchange } from './fakes.ts';
 
 /** A connection with an inbox that the test fills. */

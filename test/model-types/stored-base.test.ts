@@ -3,7 +3,6 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { MockHub } from '../../bench/large/mock-hub.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { readHubBase } from '../../src/hub/base-ranges.ts';
@@ -17,6 +16,7 @@ import { prepareBase } from '../../src/run/prepare/base-model.ts';
 import { offerBases } from '../../src/run/prepare/base-offer.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { PYTHON } from '../pytorch/python.ts';
+import { MockHub } from '../shared/mock-hub.ts';
 import { PythonSide } from './python-side.ts';
 
 interface Held {

@@ -4,7 +4,6 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { crowdedRanks } from '../../bench/sharding/crowded-ranks.ts';
 import type { Batch } from '../../src/data/batches.ts';
 import { modelOf, trainingOf } from '../../src/island/core/layout.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
@@ -23,6 +22,7 @@ import { writePiecesAtomic } from '../../src/util/files.ts';
 import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/process-usage.ts';
 import { newFlag, suspendableTrainer } from '../island/suspendable-trainer.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
+import { crowdedRanks } from '../shared/crowded-ranks.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
 import {
   cpuSecondsOf,

@@ -2,7 +2,6 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { auditMerges } from '../../bench/chaos/merge-audit.ts';
 import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
 import { isNamedAfter } from '../../src/market/agents/island-names.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
@@ -15,6 +14,7 @@ import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
 import { Caller, invite, operatorOf, runFile, TEXT } from '../host/community/server.ts';
 import { truncateToBfloat16, writeTinyBase } from '../ml/models/tiny-base.ts';
 import { freePort } from '../services/ports.ts';
+import { auditMerges } from '../shared/merge-audit.ts';
 
 /** Runs hosts and islands of released commits, taken from the git history, against the current version. */
 

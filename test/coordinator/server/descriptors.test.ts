@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { type Crowd, type StrangerKind, strangers } from '../../../bench/coordinator/strangers.ts';
+import { type Crowd, type StrangerKind, strangers } from '../../shared/strangers.ts';
 import { Puppet } from '../hosted.ts';
 
 /** A coordinator with a limit of 160 file descriptors must keep enough for its stores under a connection flood. */

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { FaultProxy } from '../../../bench/chaos/fault-proxy.ts';
 import { type BlobStore, hashOf, PIECE_BYTES } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import type { RetryPolicy } from '../../../src/coordinator/store/retry.ts';
 import { S3Blobs, s3Options } from '../../../src/coordinator/store/s3-blobs.ts';
+import { FaultProxy } from '../../shared/fault-proxy.ts';
 
 /** Blob stores behind a fault-injecting proxy, and files left by killed processes. */
 

@@ -4,7 +4,6 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { FaultProxy } from '../../../bench/chaos/fault-proxy.ts';
 import { findPostgres } from '../../../scripts/install/postgres.mjs';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { openPostgres } from '../../../src/coordinator/store/postgres.ts';
@@ -16,6 +15,7 @@ import { storedBans } from '../../../src/run/market/bans.ts';
 import { runIdentity } from '../../../src/run-folder/run-identity.ts';
 import { scratch } from '../../run-folder/energy-records.ts';
 import { type PostgresServer, startPostgres } from '../../services/postgres.ts';
+import { FaultProxy } from '../../shared/fault-proxy.ts';
 import { cases } from '../../soak.ts';
 import { settingsFor } from '../world.ts';
 

@@ -3,7 +3,6 @@ import { cpSync, mkdirSync, readdirSync, rmSync, statfsSync, writeFileSync } fro
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { auditMerges } from '../../../bench/chaos/merge-audit.ts';
 import type { HostedJob, TenantAccount } from '../../../src/api-schemas/community.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
@@ -13,6 +12,7 @@ import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.
 import { issuedIn } from '../../../src/run-folder/invitations-file.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { mayMount } from '../../may-mount.ts';
+import { auditMerges } from '../../shared/merge-audit.ts';
 import { IS_SOAK } from '../../soak.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
 

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import { streamMetrics } from '../../src/run-folder/metrics-file.ts';
-import { auditMerges } from '../chaos/merge-audit.ts';
+import { auditMerges } from './merge-audit.ts';
 
 type Merge = LiveRecord & { readonly kind: 'merge' };
 

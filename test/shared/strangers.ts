@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { connect, type Socket } from 'node:net';
 import { helloText, type Identity, newIdentity } from '../../src/protocol/identity.ts';
 import { RUN_PATH } from '../../src/protocol/messages.ts';
-import { helloOf } from '../../test/coordinator/hosted.ts';
+import { helloOf } from '../coordinator/hosted.ts';
 
 /**
  * Misbehaving unauthenticated clients, sent as raw bytes over real connections. The coordinator may reject, disconnect

@@ -1,7 +1,7 @@
 /**
  * `npm run bench flagship`: default LoRA runs of SmolLM2-135M-Instruct on changing islands, each against one island.
  *
- * - `hand-over`: the run passes over five islands, with the conversations of `npm run bench sft`.
+ * - `hand-over`: the run passes over five islands, with the conversations of bench/sft/conversations.py.
  * - `two-join`: in 18 steps on WordNet definitions, two islands join after the first round.
  * - `join-and-kill`: in 102 steps on such definitions, one of three islands joins late, and one is killed.
  * - `two-join-epochs`, `join-and-kill-epochs`: the same steps in the default three epochs, keeping the best model.

@@ -1,4 +1,4 @@
-"""Writes the conversations of `npm run bench sft` from the public data in data/.
+"""Writes the conversations of `npm run bench flagship` from the public data in data/.
 
 Three kinds take turns: dialogue from Jane Austen's novels, WordNet categories, and GeoNames towns as JSON. No source
 item is used twice. Arguments: the settings as JSON, and the output folder.

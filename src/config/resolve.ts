@@ -9,6 +9,7 @@ import { assignsWork } from '../protocol/run-file/job.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { because, type Choices, GENERAL } from './defaults/choice.ts';
 import { classifierDefaults } from './defaults/classifier-defaults.ts';
+import { classifierFederationDefaults } from './defaults/classifier-federation.ts';
 import type { Facts } from './defaults/facts.ts';
 import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
@@ -45,7 +46,7 @@ export const withKindDefaults = (document: unknown): unknown => withRlDefaults(w
 
 /** @param written a valid run file of a training run, with a `name`, and with the stored names of its keys */
 export function resolve(written: Mapping, facts: Facts = {}): Resolved {
-  const given = withKindDefaults(written);
+  let given = withKindDefaults(written);
   const parsed = withConstants.parse(given);
   let file: RunFile = { ...parsed, data: parsed.data ?? { private: true } };
   const reasons = new Map<string, string>();
@@ -68,6 +69,11 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   choose(tableSizeDefaults(file, facts), written);
   choose(classifierDefaults(file), written);
   choose(lengthDefaults(file, written, facts), {});
+  const earlier = new Set(reasons.keys());
+  choose(classifierFederationDefaults(file));
+  // The rules below take these as if the run file had them.
+  for (const key of new Set(reasons.keys()).difference(earlier))
+    given = withValue(given, key.split('.'), valueAt(file, key));
   choose([optimizerDefault(file, facts)]);
   const merging = mergingOf(file, facts);
   const inner = innerDefaults(file, merging, facts);

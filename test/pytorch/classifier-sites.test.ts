@@ -43,7 +43,7 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier on several machin
     const images = copyPhotos(path.join(folder, 'examples'), { blue: 'blue', green: 'green', red: 'red' }, 0, 2);
     const { summary, joinAs, homeOf } = await serve(folder, {
       ...{ model: fixture('resnet'), data: { images, private: true }, islands: 3 },
-      ...{ outer: { secureAggregation: { minSites: 3 } }, inner: { learningRate: 0.01 }, stop: { steps: 30 } },
+      ...{ outer: { secureAggregation: { minSites: 3 }, learningRate: 0.01 }, stop: { steps: 30 } },
     });
     const join = (name: string, classes: Record<string, string>, first: number) =>
       runWarm(

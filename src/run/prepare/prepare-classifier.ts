@@ -56,7 +56,7 @@ export async function prepareClassifier(
     ...{ job, dataFolder, model, preparation, tokenizer: undefined, base, close, ...layout },
     ...{ trainingTokens: training, heldOutTokens: heldOut, targets },
     ...(isNew && {
-      chosen: `Task: ${task}. ${describeSettings(job, { targets })}`,
+      chosen: `Task: ${task}. ${describeSettings(job, { targets })}${job.outer.optimizer === 'adam' ? ` The host applies Adam at a rate of ${job.outer.rate}.` : ''}`,
       defaults: resolved!.defaults,
       keyEffects: resolved!.notices,
     }),

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 # Maximum elements that SGD and Muon update together, which bounds their temporaries.
 _STACK_ELEMENTS = 2**24
+# At the learning rate of a whole backbone, a classifier's new output layer needs dozens of steps to grow.
+_NEW_LAYER_FACTOR = 30
 
 
 def build_optimizers(
@@ -53,7 +55,8 @@ def build_optimizers(
             )
         else:
             rate = inner["adamRate" if inner["optimizer"] == "muon" else "rate"]
-            group = others.setdefault(decay, {"initial_lr": rate})
+            rate *= _rate_factor(job, name)
+            group = others.setdefault((decay, rate), {"initial_lr": rate})
         group.setdefault("weight_decay", decay)
         group.setdefault("params", []).append(parameter)
     found: list[Optimizer] = []
@@ -75,6 +78,13 @@ def state_keys(optimizer: Optimizer) -> tuple[str, ...]:
         return ("exp_avg", "exp_avg_sq")
     has_slow = isinstance(optimizer, Muon) and optimizer.slow is not None
     return ("momentum", "slow") if has_slow else ("momentum",)
+
+
+def _rate_factor(job: Mapping[str, Any], name: str) -> float:
+    model = job.get("model", {})
+    is_new = name.rpartition(".")[0] == model.get("classifier", {}).get("outputLayer")
+    trains_all = model.get("lora") is None and not model.get("headOnly")
+    return _NEW_LAYER_FACTOR if is_new and trains_all and job["inner"]["optimizer"] != "sgd" else 1
 
 
 def _decay_of(decay: float | Mapping[str, float], kind: ParameterKind) -> float:

@@ -1,0 +1,29 @@
+import { expect, it } from 'vitest';
+import { resolve } from '../../src/config/resolve.ts';
+
+const federation = (more: object = {}) =>
+  resolve({
+    ...{ name: 'sites', model: { base: './base', lora: {} }, islands: 3, stop: { steps: 600 } },
+    ...{ data: { table: ['a.csv'], target: ['label'], private: true }, ...more },
+  });
+
+it('gives a federation of classifiers plain gradients, and Adam on the host', () => {
+  const { job, notices } = federation();
+  expect(job.inner).toMatchObject({ optimizer: 'sgd', sgdMomentum: 0, weightDecay: 0 });
+  expect(job.outer).toMatchObject({ optimizer: 'adam', rate: 0.001, innerSteps: 4, weightByExamples: true });
+  expect(notices).toEqual([]);
+});
+
+it("keeps the file's own outer learning rate and rounds", () => {
+  const { outer } = federation({ outer: { rate: 0.005, innerSteps: 7, secureAggregation: {} } }).job;
+  expect(outer).toMatchObject({ optimizer: 'adam', rate: 0.005, innerSteps: 7, upCodec: 'f32' });
+});
+
+it.each([{ inner: { rate: 0.001 } }, { inner: { optimizer: 'adamw' } }, { outer: { strategy: 'fedavg' } }])(
+  'says that %j turns FedAdam off',
+  (own) => {
+    const { job, notices } = federation(own);
+    expect([job.inner.optimizer, job.outer.optimizer]).toEqual(['adamw', 'nesterov']);
+    expect(notices).toContainEqual(expect.stringContaining('turns off the default FedAdam'));
+  },
+);

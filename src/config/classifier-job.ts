@@ -2,12 +2,13 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { inputColumnsOf, targetColumnOf } from '../data/labeled/columns.ts';
+import { inputColumnsOf, TABLE_FILE, targetColumnOf } from '../data/labeled/columns.ts';
 import { openTable } from '../data/tables/table-parts.ts';
 import { fieldsNamed, isClassification } from '../data/text/field-names.ts';
 import { layoutOfColumns } from '../data/text/record-columns.ts';
 import { namedData } from '../data-loading/data-access.ts';
 import { isRemoteData, trustedFiles, validationFiles } from '../data-loading/data-files.ts';
+import { columnFinder } from '../formats/cells.ts';
 import { placeOfModel } from '../hub/model.ts';
 import { classifierInputOf } from '../ml/models/classifier-files.ts';
 import { readConfig } from '../ml/models/config-file.ts';
@@ -45,16 +46,17 @@ export const mayHaveLabels = (job: Job): boolean =>
 
 /**
  * Whether a new run trains a classifier: its data are a table or images, or text with a label. A base that generates no
- * text takes any table. The answer may become true once the base and the data are downloaded.
+ * text takes any table, also a damaged one, whose reader then says what is wrong. The answer may become true
+ * once the base and the data are downloaded.
  */
 export async function isClassifierRun(job: Job, folder: string): Promise<boolean> {
   if (job.model.base === undefined) return false;
   if (trainsClassifier(job)) return true;
   const [first] = namesText(job) ? [] : (orUndefined(() => trustedFiles(job, folder)) ?? []);
-  const columns = first === undefined ? undefined : await columnsOfFile(first);
-  if (columns === undefined) return false;
+  if (first === undefined || !TABLE_FILE.test(first)) return false;
   const { input, isCausal } = baseKindOf(job.model.base, folder);
   if ((job.model.task ?? job.model.headOnly) !== undefined || (input !== undefined && isCausal === false)) return true;
+  const columns = (await columnsOfFile(first)) ?? [];
   const others = columns.filter((name) => name.toLowerCase() !== 'text');
   return isClassification(fieldsNamed(columns)) && layoutOfColumns(others) === undefined;
 }
@@ -82,6 +84,15 @@ export async function withLabeledData(job: Job, folder: string, input: Classifie
     input === 'text'
       ? { text: named?.text ?? inputColumnsOf(part!, input, target) }
       : { image: named?.image ?? inputColumnsOf(part!, input, target)[0]! };
+  const both = [inputs.text ?? inputs.image].flat().find((name) => columnFinder(target)(name) !== -1);
+  if (both !== undefined) {
+    const key = input === 'text' ? 'data.text' : 'data.image';
+    throw new SettingError(
+      [key],
+      `The column ${both} is both the input and the label, so the model would read its answer.`,
+      `Name different columns in ${key} and data.target.`,
+    );
+  }
   if (!('paths' in data)) return { ...job, data: { ...data, ...inputs } };
   // A table's entries are neither folders nor patterns.
   const listed = (entries: readonly string[], found: readonly string[]): string[] =>

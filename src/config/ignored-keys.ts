@@ -3,6 +3,7 @@
  * Conflicts are errors, in checks/. A test requires that every key of the schema is classified.
  */
 
+import { columnFinder } from '../formats/cells.ts';
 import { targetUpdates } from '../outer/sampling.ts';
 import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
@@ -71,7 +72,14 @@ const BY_KIND: Rules = [
     why: "on a text classifier, which uses its base's tokenizer and generates nothing",
   },
   {
-    names: ['data.columns', 'data.numericEncoding'],
+    names: ['data.columns'],
+    when: ({ model, data }) =>
+      model.classifier !== undefined &&
+      !('table' in data && Object.keys(data.columns ?? {}).every((name) => columnFinder(data.target)(name) !== -1)),
+    why: 'on a pretrained classifier, except for the type of its label',
+  },
+  {
+    names: ['data.numericEncoding'],
     when: ({ model }) => model.classifier !== undefined,
     why: 'on a pretrained classifier, which reads only data.text or data.image',
   },

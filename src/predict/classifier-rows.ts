@@ -3,6 +3,7 @@ import { readIdxImages } from '../data/images/idx.ts';
 import { isImageFile } from '../data/images/listing.ts';
 import { decodePlanes, SKIPPED } from '../data/images/load.ts';
 import { Tally } from '../data/images/tally.ts';
+import { TABLE_FILE } from '../data/labeled/columns.ts';
 import { idxPlanes, type RawInput, tableInputs } from '../data/labeled/labeled-data.ts';
 import { labelNames } from '../data/labeled/labels.ts';
 import { textEncoderOf } from '../data/labeled/text-rows.ts';
@@ -18,8 +19,7 @@ type Result = Omit<PredictedRow, 'input'>;
 
 /** Whether `predict` reads these places as tables. A run on a table of paths also takes images. */
 export const readsTables = ({ input }: ClassifierPreparation, named: readonly string[]): boolean =>
-  input.kind === 'text' ||
-  (input.columns.length > 0 && named.every((file) => /\.([ct]sv|xlsx|parquet|jsonl?)(\.gz|\.zst)?$/i.test(file)));
+  input.kind === 'text' || (input.columns.length > 0 && named.every((file) => TABLE_FILE.test(file)));
 
 /** An unusable input keeps its row, with a warning and no prediction. @throws HelioError HELIO-1003 if all are */
 export async function predictWithClassifier(
@@ -73,7 +73,7 @@ async function predictInputs(
       tally.add(`Cut {text} to the run's ${row.length - 1} tokens`);
       return { row, warning: `only ${row.length - 1} of its ${tokens} tokens were read` };
     }
-    const planes = 'file' in raw ? await decodePlanes(raw.file, tally) : raw.planes;
+    const planes = 'file' in raw ? await decodePlanes(raw.file, tally, true) : raw.planes;
     if (typeof planes !== 'string') return { row: encodeImage({ planes: [...planes] }) };
     tally.add(SKIPPED[planes].replace('Skipped', 'No prediction for'), (raw as { file: string }).file);
     return { warning: planes };

@@ -1,9 +1,12 @@
-import { mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { isClassifierRun, withLabeledData } from '../../src/config/classifier-job.ts';
+import { columnsOfFile } from '../../src/config/draft/inspect-file.ts';
+import { readRunFile } from '../../src/config/run-file.ts';
 import { inputColumnsOf, targetColumnOf } from '../../src/data/labeled/columns.ts';
-import { readLabeledTable } from '../../src/data/labeled/labeled-data.ts';
+import { checkClasses, readLabeledTable, tableInputs } from '../../src/data/labeled/labeled-data.ts';
 import { inferLabels, type LabelRequest, labelNames } from '../../src/data/labeled/labels.ts';
 import { openTable } from '../../src/data/tables/table-parts.ts';
 
@@ -28,6 +31,7 @@ async function read(content: string, request: Partial<LabelRequest> = {}, extens
     texts,
     targets: [...data.targets].map(Number),
     notices,
+    data,
   };
 }
 const lines = (count: number, line: (i: number) => string): string =>
@@ -102,4 +106,83 @@ describe('labels', () => {
       );
     },
   );
+});
+
+describe('unusual labels', () => {
+  const jsonl = (...labels: unknown[]) =>
+    read(
+      lines(labels.length, (i) => JSON.stringify({ text: 'x', labels: labels[i] })),
+      {},
+      'jsonl',
+    );
+  const column = (label: (i: number) => unknown, request = {}) =>
+    read(`text,label\n${lines(60, (i) => `text ${i},${label(i)}`)}`, request);
+
+  it('may be lists in some rows and one name in others', async () => {
+    expect(await jsonl(['a', 'b'], 'b', 'a')).toMatchObject({ task: 'multi-label', targets: [1, 1, 0, 1, 1, 0] });
+    expect(await jsonl('[deleted]', 'kept')).toMatchObject({ task: 'classification', names: ['[deleted]', 'kept'] });
+  });
+
+  it('are unescaped in JSON lists', async () => {
+    expect((await jsonl('["caf\\u00e9"]', ['5" disk'])).names).toEqual(['5" disk', 'café']);
+  });
+
+  it('are refused if their lists hold records', async () => {
+    await expect(jsonl([{ name: 'a' }], [{ name: 'b' }])).rejects.toThrow(/lists in labels hold records/);
+  });
+
+  it('get a notice if -1 may mark unlabeled rows, or if numbers may be IDs', async () => {
+    expect((await column((i) => (i % 3) - 1)).notices).toEqual([expect.stringMatching(/^-1 in label is taken/)]);
+    expect((await column((i) => (i % 5) - 2)).notices).toEqual([]);
+    expect((await column((i) => 2 * (i % 2) - 1)).notices).toEqual([]);
+    expect((await column((i) => 1_000_003 + 7_919 * i)).notices.join()).toMatch(/If these are IDs/);
+    expect((await column((i) => 150_000 + 2_500 * i)).notices.join()).not.toMatch(/IDs/);
+  });
+
+  it('keep their spellings with the type exact', async () => {
+    const { names, targets } = await column((i) => ['a', 'A', 'b'][i % 3], { columns: { label: 'exact' } });
+    expect(targets.slice(0, 3).map((label) => names[label])).toEqual(['a', 'A', 'b']);
+  });
+
+  it('are counted after rows were left out', async () => {
+    const { data: two } = await read('text,label\nfine,a\nnice,a\n,b\ndull,c\n');
+    expect(checkClasses(two).join()).toMatch(/No usable example for 1 label: b\..*one example each for 1 label: c\./);
+    const { data: one } = await read('text,label\nfine,a\nnice,a\n,b\n');
+    expect(() => checkClasses(one)).toThrow(/Every usable example has the label "a"\. Left out 1 row/);
+  });
+});
+
+describe("a classifier's table", () => {
+  const write = (name: string, content: string): string => {
+    writeFileSync(path.join(folder, name), content);
+    return path.join(folder, name);
+  };
+  function jobWith(data: unknown) {
+    mkdirSync(path.join(folder, 'bert'), { recursive: true });
+    write('bert/config.json', JSON.stringify({ model_type: 'bert', architectures: ['BertForMaskedLM'] }));
+    return readRunFile(write('run.yaml', JSON.stringify({ model: './bert', data }))).job;
+  }
+  const record = '{"text":"fine","label":"a"}';
+
+  it.each([`${record}\r${record}\r`, `[${record},${record}]`, `[\n${record},\n${record}\n]`])(
+    'has its columns in %j',
+    async (content) => expect(await columnsOfFile(write('rows.jsonl', content))).toEqual(['text', 'label']),
+  );
+
+  it('is blamed for its damage, not the encoder', async () => {
+    const job = jobWith(write('empty.csv', ''));
+    expect(await isClassifierRun(job, folder)).toBe(true);
+    await expect(withLabeledData(job, folder, 'text')).rejects.toThrow(/The table .*empty\.csv/);
+  });
+
+  it('cannot have its label as input', async () => {
+    const job = jobWith({ table: write('both.csv', 'text,label\nx,a\ny,b\n'), text: 'Label', target: 'label' });
+    await expect(withLabeledData(job, folder, 'text')).rejects.toThrow(/Label is both the input and the label/);
+  });
+
+  it('is refused if its input cells are records, as Parquet allows', async () => {
+    const [part] = await openTable([write('nested.csv', 'image,label\nx,a\n')], []);
+    const nested = { ...part!, column: () => [{ bytes: 'x', path: null }] };
+    expect(() => tableInputs([nested], { kind: 'images', columns: ['image'] })).toThrow(/image holds a list, a record/);
+  });
 });

@@ -1,7 +1,7 @@
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { scratch } from '../e2e/command.ts';
+import { runWarm, scratch } from '../e2e/command.ts';
 import { expectPipeline, classifierFixture as fixture, tensorsOf, trainClassifier } from './classifier-fixtures.ts';
 import { forkedPython, PYTHON } from './python.ts';
 
@@ -40,6 +40,9 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
     expect(summary.metrics).toMatchObject({ accuracy: 1 });
     const predictions = await expectPipeline(model, [texts()], 'text', TEXTS);
     expect(predictions.slice(0, 2).map(({ prediction }) => prediction)).toEqual(['good', 'bad']);
+    if (base === 'llama') return;
+    expect((await runWarm(['export', model], folder)).stdout).toContain('pipeline("text-classification", model=');
+    expect((await runWarm(['export', model, '--format', 'peft'], folder)).stderr).toMatch(/adapters\s+are\s+merged/);
   });
 
   it('predicts a number from a pair of texts, in the original units', async () => {

@@ -79,7 +79,16 @@ export function writeModel(
   runs: string,
   notify: (notice: string) => void,
 ): string {
-  if (format === 'transformers' && isClassifierFolder(runs, run)) return copyExternal(findRun(runs, run), out);
+  if (format !== 'onnx' && isClassifierFolder(runs, run)) {
+    if (format === 'transformers') return copyExternal(findRun(runs, run), out);
+    throw new HelioError(
+      'HELIO-1006',
+      format === 'peft'
+        ? `${findRun(runs, run)} is a classifier, which is saved with all its weights: any LoRA adapters are merged into them.`
+        : `${findRun(runs, run)} is a classifier, and Heliotrope writes GGUF only for models that generate text.`,
+      'Export the whole model with --format transformers.',
+    );
+  }
   switch (format) {
     case 'onnx':
       return writeOnnx(findRun(runs, run), out, notify);

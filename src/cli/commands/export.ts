@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../artifacts/model/export-model.ts';
 import { pushModel } from '../../artifacts/model/push-model.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { uploadTarget } from '../../hub/upload.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
 import { readConfigFile } from '../../ml/models/config-file.ts';
@@ -11,6 +12,7 @@ import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.t
 import { findModel } from '../../run-folder/find-model.ts';
 import { modelWarnings } from '../../run-folder/model-checks.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
@@ -58,7 +60,9 @@ export async function exportModel(
   const out = inPyTorch ? copyExternal(folder, options.out) : writeModel(folder, options, context.runs, tell);
   if (!context.json) {
     const shown = displayPath(out, options.out);
-    print(`${shown}   ${inPyTorch ? useInPyTorch(out, shown) : USE[options.format](shown)}`);
+    print(
+      `${shown}   ${inPyTorch ? useInPyTorch(out, shown) : (useAsClassifier(folder, shown) ?? USE[options.format](shown))}`,
+    );
     if (options.format === 'peft') for (const step of furtherPeftSteps(out)) tell(step);
   }
   const push = { folder, format: options.format, out, isPublic: options.public === true, say: tell };
@@ -92,6 +96,11 @@ function furtherPeftSteps(out: string): readonly string[] {
       `PEFT uses the base's stop tokens: pass eos_token_id=${JSON.stringify(stops)} to generate(), so that answers end.`,
   ];
   return steps.filter((step) => step !== false);
+}
+
+function useAsClassifier(folder: string, shown: string): string | undefined {
+  const input = orUndefined(() => storedJobOf(folder).model.classifier?.input);
+  return input && `pipeline("${input === 'text' ? 'text' : 'image'}-classification", model=${JSON.stringify(shown)})`;
 }
 
 function useInPyTorch(out: string, shown: string): string {

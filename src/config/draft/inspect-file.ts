@@ -10,6 +10,7 @@ import { layoutOfColumns } from '../../data/text/records.ts';
 import { foldName } from '../../formats/cells.ts';
 import { readTableFile } from '../../formats/table-file.ts';
 import { decodeText } from '../../formats/text-encoding.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { inspectRecords, inspectText, type TextContent } from './inspect-text.ts';
 
@@ -56,7 +57,14 @@ export async function columnsOfFile(file: string): Promise<readonly string[] | u
     if (/\.([ct]sv|xlsx|json)$/.test(name)) return (await readTableFile(file, { source })).header;
     if (!/\.(jsonl|ndjson)$/.test(name)) return undefined;
     const head = await readHead(file, (each) => each.includes(10, 8) || each.length >= MAX_RECORD_BYTES);
-    return Object.keys(JSON.parse(decodeText(head, source).text.trim().split('\n')[0]!));
+    const first = orUndefined(() =>
+      JSON.parse(
+        decodeText(head, source)
+          .text.trim()
+          .split(/[\r\n]/)[0]!,
+      ),
+    );
+    return first && !Array.isArray(first) ? Object.keys(first) : (await readTableFile(file, { source })).header;
   } catch {
     // The file's reader reports why.
     return undefined;

@@ -71,8 +71,16 @@ export async function loadImage(
   return (losesColor ? [toGray(planes)] : planes).map((plane) => resize(plane, height, width).data);
 }
 
-/** Like {@link loadImage}, at the image's own size. */
-export async function decodePlanes(file: string, tally: Tally): Promise<readonly Plane[] | ImageProblem> {
+/**
+ * Like {@link loadImage}, at the image's own size.
+ * @param isPretrained also counts the images whose pixels `transformers` would read differently: its `convert('RGB')`
+ *   ignores alpha, and clips 16-bit gray at 255
+ */
+export async function decodePlanes(
+  file: string,
+  tally: Tally,
+  isPretrained = false,
+): Promise<readonly Plane[] | ImageProblem> {
   // Decoding blocks the thread, and a host has other runs to serve.
   await setImmediate();
   const opened = open(file);
@@ -93,6 +101,11 @@ export async function decodePlanes(file: string, tally: Tally): Promise<readonly
         : 'Reduced {image} from 16 to 8 bits',
     );
   if (isTransparent) tally.add('Put {image} with transparency on a white background');
+  if (isPretrained && (isTransparent || (header.is16Bit && planes.length === 1)))
+    tally.add(
+      '`transformers.pipeline` would read {image} with transparency or 16 bits differently: give it opaque 8-bit copies',
+      file,
+    );
   return planes;
 }
 

@@ -33,7 +33,7 @@ export async function findUsableImages(files: readonly string[], cacheFolder: st
   const tally = new Tally();
   const hashes: (string | null)[] = [];
   for (const file of files) {
-    const planes = await decodePlanes(file, tally);
+    const planes = await decodePlanes(file, tally, true);
     if (typeof planes === 'string') tally.add(SKIPPED[planes], file);
     hashes.push(typeof planes === 'string' ? null : hash('sha256', readFileSync(file), 'base64').slice(0, 16));
   }

@@ -16,6 +16,8 @@ const PAIRS = [
 ] as const;
 const SAMPLE_ROWS = 200;
 
+export const TABLE_FILE = /\.([ct]sv|xlsx|parquet|jsonl?|ndjson)(\.gz|\.zst)?$/i;
+
 /** The first of the names that the table has, as it spells it. */
 const named = (header: readonly string[], names: readonly string[]): string | undefined =>
   names.flatMap((name) => header.filter((column) => foldField(column) === foldField(name)))[0];
@@ -37,10 +39,14 @@ export function inputColumnsOf(part: TablePart, input: 'text' | 'images', target
   const header = part.header.filter((name) => named([name], targets) === undefined);
   const found = input === 'text' ? textColumns(part, header) : imageColumns(part, header);
   if (found.length > 0) return found;
+  const otherModel =
+    input === 'text'
+      ? imageColumns(part, header).length > 0 && 'For its images, name a model such as microsoft/resnet-50.'
+      : textColumns(part, header).length > 0 && 'For its texts, name a model such as answerdotai/ModernBERT-base.';
   throw unusable(
     part.file,
     `the base model reads ${input}, but no column holds ${input === 'text' ? 'sentences' : 'paths of image files'}; it has ${listed(part.header, 20)}`,
-    `Name the column in data.${input === 'text' ? 'text' : 'image'}, and the label in data.target. For other tables, remove the base model.`,
+    `Name the column in data.${input === 'text' ? 'text' : 'image'}, and the label in data.target. ${otherModel || 'For other tables, remove the base model.'}`,
   );
 }
 

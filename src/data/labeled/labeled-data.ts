@@ -11,7 +11,7 @@ import type { Plane } from '../images/pixels.ts';
 import { Tally } from '../images/tally.ts';
 import { findUsableImages } from '../images/usable-images.ts';
 import { locate } from '../tables/number-column.ts';
-import { fileNotices, openTable, requireColumn, type TablePart } from '../tables/table-parts.ts';
+import { fileNotices, listed, openTable, requireColumn, type TablePart } from '../tables/table-parts.ts';
 import { cellText } from './columns.ts';
 import { encodeLabels, type Labels, labelNames, labelsNamed } from './labels.ts';
 
@@ -40,12 +40,23 @@ export function tableInputs(parts: readonly TablePart[], { kind, columns }: Inpu
   return parts.flatMap((part) => {
     const cells = columns.map((name) => requireColumn(part, name));
     return Array.from({ length: part.rowCount }, (_, row) => {
+      const nested = cells.findIndex((column) => isNested(column[row]));
+      if (nested !== -1)
+        throw new HelioError(
+          'HELIO-1003',
+          `${part.where(row)}: ${columns[nested]} holds a list, a record or bytes, not ${kind === 'text' ? 'a text' : 'a path'}.`,
+          kind === 'text'
+            ? 'Name a column of strings in data.text.'
+            : 'Save the images as files, and list their paths.',
+        );
       const texts = cells.map((column) => cellText(column[row]).trim());
       if (texts.every((text) => text === '')) return undefined;
       return kind === 'text' ? { texts } : { file: path.resolve(path.dirname(part.file), portable(texts[0]!)) };
     });
   });
 }
+
+const isNested = (cell: unknown): boolean => typeof cell === 'object' && cell !== null && !(cell instanceof Date);
 
 const portable = (file: string): string => (path.sep === '/' ? file.replaceAll('\\', '/') : file);
 
@@ -79,7 +90,9 @@ export async function readLabeledTable(
     throw new HelioError(
       'HELIO-1003',
       [`The table ${parts[0]!.file} has no row with both ${input.columns[0]} and a label.`, ...skipped].join(' '),
-      input.kind === 'text' ? 'Check data.text and data.target.' : "Paths of images start at the table's folder.",
+      files.length === 0
+        ? `Check data.${input.kind === 'text' ? 'text' : 'image'} and data.target.`
+        : `List PNG or JPEG files on this machine. Paths start at the table's folder, so the first is ${files[0]}.`,
     );
   const width = targets instanceof Float64Array ? outputs : 1;
   const place = (at: number): number => filled[used[Math.floor(at / width)]!]! * width + (at % width);
@@ -104,6 +117,30 @@ function emptyNotices(parts: readonly TablePart[], { columns }: InputColumns, ro
   return [
     `Left out ${counted(rows.length, 'row')} with an empty ${columns.join(' and ')} (first: ${part.where(index)}).`,
   ];
+}
+
+/**
+ * Notices about the classes that have too few usable examples.
+ * @throws HelioError HELIO-1003 if the rows that were left out leave only one class
+ */
+export function checkClasses({ labels, targets, notices }: LabeledData): readonly string[] {
+  if (labels.task !== 'classification') return [];
+  const names = labelNames(labels);
+  const counts = names.map(() => 0);
+  for (const label of targets) counts[Number(label)]!++;
+  const [none, single] = [0, 1].map((n) => names.filter((_, label) => counts[label] === n)) as [string[], string[]];
+  if (names.length - none.length < 2)
+    throw new HelioError(
+      'HELIO-1003',
+      [`Every usable example has the label ${quoted(names[Number(targets[0])])}.`, ...notices].join(' '),
+      'A classifier needs examples of two or more classes: correct the others, or add some.',
+    );
+  return [
+    none.length > 0 &&
+      `No usable example for ${counted(none.length, 'label')}: ${listed(none)}. The model cannot learn a class without examples.`,
+    single.length > 0 &&
+      `Only one example each for ${counted(single.length, 'label')}: ${listed(single)}. That is too few to learn and validate a class: add examples, or correct a typing error.`,
+  ].filter((notice) => notice !== false);
 }
 
 /** The tables of a run that has begun, or of one of its sites. */

@@ -1,9 +1,10 @@
 /** What a pretrained model learns to predict from a table: one class, several labels, or numbers. */
 import { isMissing } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import type { PredictionTask } from '../examples.ts';
 import { type EncodedTargets, encodeTargets, unknownValue } from '../tables/encode-rows.ts';
-import { isNamedId } from '../tables/identifiers.ts';
+import { isNamedId, mayBeIdentifier } from '../tables/identifiers.ts';
 import { inferTargets, MAX_CATEGORIES, type TableRequest } from '../tables/infer-layout.ts';
 import { labelIndexer, labelsOf, labelText, UNKNOWN } from '../tables/labels.ts';
 import type { Column, TableLayout } from '../tables/layout.ts';
@@ -35,9 +36,22 @@ const cellsOf = (parts: readonly TablePart[], name: string): readonly unknown[] 
 
 const isList = (cell: unknown): boolean => Array.isArray(cell) || /^\[.*\]$/s.test(labelText(cell));
 
+/** The list in a cell, or in its JSON text. */
+function arrayOf(cell: unknown): readonly unknown[] | undefined {
+  if (Array.isArray(cell)) return cell;
+  return isList(cell) ? orUndefined(() => JSON.parse(labelText(cell)) as unknown[]) : undefined;
+}
+
+/** Unlike a class such as "[deleted]" or "[18, 65]", a list of names is never one label. */
+const isNameList = (cell: unknown): boolean => Array.isArray(cell) || /^\[\s*["'{].*\]$/s.test(labelText(cell));
+
+const holdsRecords = (cell: unknown): boolean =>
+  arrayOf(cell)?.some((item) => typeof item === 'object' && item !== null) ?? /^\[\s*\{/.test(labelText(cell));
+
 /** The labels in a list, in its JSON or Python text, or between commas, semicolons or bars. */
 function itemsOf(cell: unknown): readonly string[] {
-  if (Array.isArray(cell)) return cell.map(labelText);
+  const array = arrayOf(cell);
+  if (array !== undefined) return array.map(labelText).filter((item) => item !== '');
   const text = labelText(cell);
   const inQuotes = isList(text) ? [...text.matchAll(/"([^"]*)"|'([^']*)'/g)].map(([, a, b]) => a ?? b!) : [];
   const items = inQuotes.length > 0 ? inQuotes : isList(text) ? text.slice(1, -1).split(/[,\s]+/) : text.split(/[,;|]/);
@@ -55,13 +69,28 @@ export function inferLabels(
   if (absent !== undefined)
     throw unusable(file, `it has no column ${absent} to predict; it has ${listed(header, 20)}`, 'Correct data.target.');
   const given = cellsOf(parts, target[0]!).filter((cell) => Array.isArray(cell) || !isMissing(cell));
-  const hasLists = task === 'multi-label' || (task === 'auto' && given.length > 0 && given.every(isList));
+  const hasLists =
+    task === 'multi-label' || (task === 'auto' && given.length > 0 && (given.every(isList) || given.some(isNameList)));
   if (target.length === 1 && hasLists) return listLabels(file, target[0]!, given);
   if (target.length === 1 && task === 'auto' && request.private !== true) refuseIds(file, target[0]!, given);
   const { layout, notices } = inferTargets(parts, { ...request, task: task === 'multi-label' ? 'regression' : task });
   if (layout.targets[0]!.kind === 'category')
-    return { task: 'classification', layout, notices: [...notices, ...joinedLabelNotices(layout.targets[0]!)] };
-  const areFlags = target.length > 1 && encodeTargets(parts, layout).targets.every((x) => x === 0 || x === 1);
+    return {
+      task: 'classification',
+      layout,
+      notices: [...notices, ...joinedLabelNotices(layout.targets[0]!), ...unlabeledNotices(layout.targets[0]!)],
+    };
+  const numbers = encodeTargets(parts, layout).targets as Float64Array;
+  if (target.length === 1 && task === 'auto' && numbers.length >= MIN_ID_ROWS && mayBeIdentifier(target[0]!, numbers))
+    return {
+      task: 'regression',
+      layout,
+      notices: [
+        ...notices,
+        `${target[0]} has another whole number in every row, such as ${numbers[0]}. If these are IDs, name the column of the labels in data.target.`,
+      ],
+    };
+  const areFlags = target.length > 1 && numbers.every((x) => x === 0 || x === 1);
   if (task === 'multi-label' && !areFlags)
     throw unusable(file, `${listed(target)} have values other than 0 and 1`, 'Correct them, or remove model.task.');
   return areFlags && task !== 'regression'
@@ -70,6 +99,12 @@ export function inferLabels(
 }
 
 function listLabels(file: string, name: string, cells: readonly unknown[]): ReturnType<typeof inferLabels> {
+  if (cells.some(holdsRecords))
+    throw unusable(
+      file,
+      `the lists in ${name} hold records or other lists`,
+      'List only the names of the labels, as in ["a", "b"].',
+    );
   const lists = cells.map(itemsOf);
   const values = labelsOf(lists.flat(), false).map((label) => label.name);
   const areFlags = lists.some((list) => new Set(list).size < list.length) && values.join() === '0,1';
@@ -112,6 +147,12 @@ function joinedLabelNotices({ name, values }: Column & { readonly kind: 'categor
     : [`${quoted(joined)} in ${name} is taken as one class. If rows have several labels, set model.task: multi-label.`];
 }
 
+/** Data sets such as GLUE and SNLI number their classes from 0, and mark rows without a label as -1. */
+const unlabeledNotices = ({ name, values }: Column & { readonly kind: 'category' }): readonly string[] =>
+  values.length > 2 && values.every((value, i) => value === `${i - 1}`)
+    ? [`-1 in ${name} is taken as a class. If it marks rows without a label, remove those rows or empty their cells.`]
+    : [];
+
 /** An empty list is a row without any of the labels. @throws HelioError HELIO-1003 with the line of an unknown label */
 export function encodeLabels(parts: readonly TablePart[], { task, layout }: Labels): EncodedTargets {
   const column = layout.targets[0]!;
@@ -133,6 +174,11 @@ export function encodeLabels(parts: readonly TablePart[], { task, layout }: Labe
       if (indexOf(item) >= 0) targets[row * outputs + indexOf(item)] = 1;
     }
   const empty = cells.filter((cell) => !Array.isArray(cell) && labelText(cell) === '').length;
-  const notices = empty === 0 ? [] : [`${counted(empty, 'row')} with an empty ${column.name} have none of the labels.`];
+  const notices =
+    empty === 0
+      ? []
+      : [
+          `Read ${counted(empty, 'row')} without ${column.name} as having none of the labels. Remove rows that are only not labeled yet.`,
+        ];
   return { rows: [...cells.keys()], targets, outputs, notices };
 }

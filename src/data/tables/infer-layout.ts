@@ -172,13 +172,14 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
 /** The layout of a table's targets alone, for a model that reads a text or an image. Throws like {@link inferLayout}. */
 export function inferTargets(
   parts: readonly TablePart[],
-  { target, task, decimal, dateOrder }: Omit<TableRequest, 'heldOut'>,
+  { target, task, columns, decimal, dateOrder }: Omit<TableRequest, 'heldOut'>,
 ): Pick<InferredLayout, 'layout' | 'notices'> {
   const { header, separator } = parts[0]!;
   const format = { ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
   const context = { parts, files: listed(parts.map(({ file }) => file)), format, keepsConstants: false };
   const names = new Set(target.map((name) => header[columnFinder(header)(name)]!));
-  const decisions = [...names].map((name) => decideTarget(context, name, undefined, task, names.size));
+  const { types } = declaredTypes(columns, (name) => header[columnFinder(header)(name)] ?? name);
+  const decisions = [...names].map((name) => decideTarget(context, name, types.get(name), task, names.size));
   const layout = { version: 2, format, features: [], targets: decisions.flatMap(({ columns }) => columns) } as const;
   // The caller reports rare classes.
   const notices = decisions.flatMap((each) => (each.labels === undefined ? each.notices : []));

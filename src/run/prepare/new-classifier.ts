@@ -4,6 +4,7 @@ import { isDefault } from '../../config/draft.ts';
 import { measureTargets } from '../../data/examples.ts';
 import { isFolder } from '../../data/images/listing.ts';
 import {
+  checkClasses,
   type InputColumns,
   type LabeledData,
   readLabeledFolders,
@@ -22,7 +23,6 @@ import {
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { splitRuleFor } from '../../data-loading/preparation.ts';
 import { requirePyTorch } from '../../engine-choice/local-devices.ts';
-import { counted } from '../../formats/problems.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { readClassifierBase } from '../../ml/models/classifier-files.ts';
 import { unusableModel } from '../../ml/models/config-reader.ts';
@@ -55,6 +55,10 @@ export async function startClassifier(
 ): Promise<ClassifierStart> {
   const job = await withLabeledData(draft, dataFolder, kind);
   const { columns, data, notices } = await readNewData(job, dataFolder, kind);
+  // A federation's host has only examples of the classes.
+  const ofClasses = job.data.private
+    ? [`Every site receives the names of the labels: ${listed(labelNames(data.labels))}.`]
+    : checkClasses(data);
   const [folder, labels] = [placeOfModel(job.model.base!, dataFolder), [...labelNames(data.labels)]];
   const { config, processorFiles } = readClassifierBase(folder);
   if (
@@ -93,7 +97,7 @@ export async function startClassifier(
       ...(data.listing && !job.data.private && { listing: data.listing }),
     },
     data,
-    notices: [...notices, ...(text?.notices ?? []), ...ofLayers, ...rareClassNotices(job, data)],
+    notices: [...notices, ...(text?.notices ?? []), ...ofLayers, ...ofClasses],
   };
 }
 
@@ -175,18 +179,4 @@ function targetScalingOf(job: Job, data: LabeledData, { tensors, outputLayer }: 
   const { mean, deviation } = measureTargets(data, training);
   if (tensors.head?.[`${outputLayer}.bias`] !== undefined) return { mean, deviation };
   return { mean: mean.map(() => 0), deviation: deviation.map((each, i) => Math.hypot(each, mean[i]!)) };
-}
-
-/** A federation's host has only examples of the classes. */
-function rareClassNotices(job: Job, { labels, targets }: LabeledData): readonly string[] {
-  const names = labelNames(labels);
-  if (job.data.private) return [`Every site receives the names of the labels: ${listed(names)}.`];
-  if (labels.task !== 'classification') return [];
-  const counts = names.map(() => 0);
-  for (const label of targets) counts[Number(label)]!++;
-  const single = names.filter((_, label) => counts[label] === 1);
-  if (single.length === 0) return [];
-  return [
-    `Only one example each for ${counted(single.length, 'label')}: ${listed(single)}. That is too few to learn and validate a class: add examples, or correct a typing error.`,
-  ];
 }

@@ -13,6 +13,8 @@ import { accuraciesOf, kept, python, type Task, taskOf, WORKSPACE } from './work
 
 const TRAINER_RATES = { reuters: [1e-4, 2e-4, 4e-4], fashion: [1e-4, 3e-4, 1e-3] } as const;
 const FLOWER_RATES = [1e-4, 3e-4];
+/** Flower sends all weights in float32, so these rounds already cost many times our traffic. */
+const FLOWER_ROUNDS = 30;
 /** Each site's steps. The sites together take about twice the steps of the run on pooled data. */
 const SITE_STEPS = 150;
 const SITES = [1, 2, 3, 4, 5];
@@ -115,7 +117,7 @@ function federate(task: Task, settings: object = {}, lateMerges = 0): Promise<Ru
   );
 }
 
-async function flower(task: Task, rounds: number) {
+async function flower(task: Task, rounds = FLOWER_ROUNDS) {
   const program = install('flower');
   if (program === undefined) throw new Error('Flower could not be installed.');
   const sites = siteFiles(task);
@@ -136,7 +138,7 @@ async function federation(): Promise<readonly Figure[]> {
   const [late, pooled, peer] = [
     await federate(task, {}, Math.round(merges / 3)),
     await alone(task),
-    await flower(task, merges),
+    await flower(task),
   ];
   const own: string[] = [];
   for (const training of siteFiles(task)) own.push((await alone({ ...task, training })).model);

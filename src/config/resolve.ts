@@ -72,7 +72,7 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   const earlier = new Set(reasons.keys());
   choose(classifierFederationDefaults(file));
   // The rules below take these as if the run file had them.
-  for (const key of new Set(reasons.keys()).difference(earlier))
+  for (const key of [...reasons.keys()].filter((each) => !earlier.has(each)))
     given = withValue(given, key.split('.'), valueAt(file, key));
   choose([optimizerDefault(file, facts)]);
   const merging = mergingOf(file, facts);

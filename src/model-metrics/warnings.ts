@@ -30,7 +30,7 @@ function baselineWarnings(metrics: ClassificationMetrics): readonly string[] {
   const { accuracy, auc, baseline, classes, confusion, examples } = metrics;
   if (baseline.accuracy === 1)
     return [
-      `Every example is ${quoted(baseline.class)}, so these examples cannot show that the model separates classes.`,
+      `Every evaluated example is ${quoted(baseline.class)}, so these examples cannot show that the model separates classes.`,
     ];
   const majority = classes.findIndex(({ name }) => name === baseline.class);
   // McNemar's test, on the examples that only the model, or only the baseline, gets right.

@@ -94,11 +94,12 @@ describe('the market, for Qwen3-8B,', () => {
 });
 
 const WITH_TRANSFORMERS = ['transformers', 'any-model-type', 'router-loss'];
-const WITHOUT_PYTORCH = ['modules-to-save', 'token-rows', 'attn-factor'];
+const WITHOUT_PYTORCH = ['modules-to-save', 'token-rows', 'attn-factor', 'prompt-fields'];
 
 it.each([
   [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], [...WITH_TRANSFORMERS, 'nf4', 'dpo', 'expert-lora']],
   [{}, ['torch', 'transformers'], ['dpo', 'expert-lora']],
+  [{}, ['torch', 'transformers', 'accelerate'], ['classifiers', 'dpo', 'expert-lora']],
   [{}, ['bitsandbytes'], []],
   [{ engine: 'embedded' }, ['torch'], []],
 ] as const)('a provider with %j and the packages %j offers %j', async (options, found, expected) => {

@@ -38,7 +38,7 @@ describe('the warnings for a classifier', () => {
 
   it('say that examples of one class show nothing', () => {
     expect(warnings(patients([20, 'well', 0.1]))).toEqual([
-      'Every example is “well”, so these examples cannot show that the model separates classes.',
+      'Every evaluated example is “well”, so these examples cannot show that the model separates classes.',
       'Recall and AUC are unknown for “ill”: not among the 20 examples.',
     ]);
   });

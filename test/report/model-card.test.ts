@@ -191,7 +191,7 @@ it.each([
   };
   const summary = { ...SUMMARY, metrics } as unknown as Summary;
   const job = jobOf({});
-  expect(modelCard(job, MODEL, summary)).toContain('Every example is “ill”');
+  expect(modelCard(job, MODEL, summary)).toContain('Every evaluated example is “ill”');
   const noisy = { ...job, [level]: { ...job[level], differentialPrivacy: { epsilon: 2 } } } as Job;
   const card = modelCard(noisy, MODEL, { ...summary, ...spent, privacyNotes: ['an upper bound for clinic-a'] });
   expect(card).toContain(`ε 2.00 at δ 0.00001 for each ${unit}. The host could not determine ε exactly`);

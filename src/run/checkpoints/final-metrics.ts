@@ -47,8 +47,11 @@ export async function finalMetrics(
     const missing = isRegression(model)
       ? 'RMSE, MAE and R² are not known here.'
       : 'Accuracy alone can hide a missed class, and recall, AUC and the majority baseline are not known here.';
+    const where = isClassifier(model)
+      ? 'with `heliotrope eval MODEL --data FILE`'
+      : 'at the end of `heliotrope join`, and with `heliotrope eval MODEL --data FILE --compare`';
     return {
-      metricsNotice: `${missing} ${why} Each site sees its own at the end of \`heliotrope join\`, and with \`heliotrope eval MODEL --data FILE --compare\`.`,
+      metricsNotice: `${missing} ${why} Each site sees its own ${where}.`,
     };
   }
   // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.

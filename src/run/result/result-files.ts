@@ -73,9 +73,13 @@ export const usageOf = (job: Job, folder: string): string | undefined =>
 function readme(job: Job): string {
   const usage = usageOf(job, '.');
   const predicts = 'paths' in job.data ? '' : 'Predict new data: `heliotrope predict . --data NEW_DATA`\n\n';
+  const elsewhere =
+    job.model.classifier === undefined
+      ? 'Export it for other programs: `heliotrope export . --format onnx`'
+      : 'In Python, load this folder with `transformers.pipeline`.';
   const how =
     usage === undefined
       ? 'Load `model.safetensors` into the PyTorch module that was trained.'
-      : `${predicts}Evaluate it on your own data: \`${usage}\`\n\nExport it for other programs: \`heliotrope export . --format onnx\``;
+      : `${predicts}Evaluate it on your own data: \`${usage}\`\n\n${elsewhere}`;
   return `# ${job.name}\n\nA model trained with Heliotrope. \`run.yaml\` has its training settings.\n\n${how}\n`;
 }

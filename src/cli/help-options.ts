@@ -99,7 +99,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
 /** The commands whose `--help` fits one screen of 80 × 24, with what it shows. `--help-all` shows the rest. */
 const SHORT_HELP: Readonly<Record<string, { readonly flags: string; readonly examples: readonly string[] }>> = {
   train: {
-    flags: `${RUN_FLAGS} resume dry-run help-all`,
+    flags: `${RUN_FLAGS} resume dry-run json help-all`,
     examples: ['train --model Qwen/Qwen3-0.6B --data chats.jsonl', 'train run.yaml --lr 2e-4 --epochs 1'],
   },
 };

@@ -18,9 +18,9 @@ const CONDITIONS = `maxCarbon maxPrice prefer minSpeed minUplink minReliability 
  */
 const REVIEWED: Readonly<Record<string, string>> = {
   quickstart: 'sun community compare steps',
-  init: 'out kind target',
+  init: 'out kind target model',
   chat: 'serve',
-  train: `${RUN_FLAGS} parent name verbose resume device engine dryRun on budget gpu minGpuMemory helpAll`,
+  train: `${RUN_FLAGS} parent name verbose resume resumeSame device engine dryRun on budget gpu minGpuMemory helpAll`,
   serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands ${RUN_FLAGS} name`,
   run: `${RUN_FLAGS} host name local budget deadline follow upload yes shareName`,
   login: 'showToken browser',
@@ -46,7 +46,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   simulate: 'out seed speed',
   plan: `islands device devices tokensPerS up down latency hostLink hostSpeed tokens loss deadline for carbon powerPrice
     rent hours lora quantization context`,
-  eval: 'compare data tokens task limit fewshot chat context field device',
+  eval: 'compare data tokens task limit fewshot chat context field promptField completionField device',
   predict: 'data out',
   runs: `${RUN_FLAGS} out withKeys host name local budget deadline follow upload yes format remove shareName details`,
   dashboard: 'port public',

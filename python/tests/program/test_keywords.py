@@ -5,10 +5,12 @@ import json
 import pkgutil
 import re
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+import heliotrope
 from heliotrope import HelioError
 from heliotrope.program.keywords import _table, translate
 from tests.hosts import HELIOTROPE, ROOT, needs_host
@@ -16,8 +18,6 @@ from tests.hosts import HELIOTROPE, ROOT, needs_host
 peft = pytest.importorskip("peft")
 transformers = pytest.importorskip("transformers")
 trl = pytest.importorskip("trl")
-
-pytestmark = pytest.mark.filterwarnings("ignore:Heliotrope's defaults")
 
 
 def keys_of(**keywords: Any) -> dict[str, Any]:
@@ -37,10 +37,106 @@ def test_the_table_names_only_fields_that_the_classes_have() -> None:
 
 
 @pytest.mark.parametrize("kind", [transformers.TrainingArguments, trl.SFTConfig, trl.DPOConfig])
-def test_the_defaults_of_a_class_set_nothing(kind: Any) -> None:
-    with pytest.warns(UserWarning, match="pass them as keywords: num_train_epochs=3.0, learning_rate="):
-        given = translate("train", None, {"args": kind(use_cpu=True), "peft_config": peft.LoraConfig()})
-    assert (given.keys, given.flags, given.outputs) == ({"model.lora": {}}, {"device": "cpu"}, {})
+def test_the_defaults_of_a_class_apply(kind: Any, tmp_path: Path) -> None:
+    transformers.LlamaConfig(max_position_embeddings=256).save_pretrained(tmp_path)
+    args = kind(use_cpu=True)
+    given = translate("train", None, {"model": tmp_path, "args": args, "peft_config": peft.LoraConfig()})
+    assert (given.flags, given.outputs) == ({"device": "cpu"}, {})
+    expected = {
+        "inner.learningRate": args.learning_rate,
+        "inner.optimizer": "adamw",
+        "inner.weightDecay": 0,
+        "inner.warmupSteps": 0,
+        "inner.betas": [0.9, 0.999],
+        "inner.decayRatio": 1,
+        "stop.epochs": 3,
+        "model.lora.alpha": 8,
+        "model.lora.targets": ["q_proj", "v_proj"],
+    }
+    assert {key: given.keys[key] for key in expected} == expected
+    assert given.keys.get("sequenceLength") == (256 if hasattr(args, "max_length") else None)
+    keys = keys_of(model=tmp_path, args=args, steps=5, inner={"schedule": "cosine"}, data_seed=1)
+    assert (keys["model.lora"], keys["seed"]) == (None, 1)
+    assert not keys.keys() & {"stop.epochs", "inner.decayRatio"}
+
+
+def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
+    args = trl.SFTConfig(
+        use_cpu=True, eval_on_start=True, packing=True, optim="paged_adamw_8bit", warmup_steps=0.1
+    )
+    with pytest.warns(UserWarning, match="not used|only TensorBoard"):
+        keys = keys_of(
+            args=args,
+            data=[{"text": "a"}] * 80,
+            lora_dropout=0.05,
+            report_to="wandb",
+            method="dpo",
+            callbacks=[transformers.EarlyStoppingCallback(4)],
+        )
+    assert (keys["stop.patience"], keys["dpo"], keys["inner.warmupSteps"]) == (
+        4,
+        {},
+        args.get_warmup_steps(30),
+    )
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda row: f"{row['q']}={row['a']}",
+        lambda row: [f"{row['q']}={row['a']}"],
+        lambda rows: [f"{rows['q'][i]}={rows['a'][i]}" for i in range(len(rows["q"]))],
+        lambda rows: [f"{q}={a}" for q, a in zip(rows["q"], rows["a"], strict=False)],
+    ],
+)
+def test_formatting_func_takes_a_record_or_a_batch(function: Any) -> None:
+    datasets = pytest.importorskip("datasets")
+    columns = {"q": ["one", "two"], "a": ["uno", "dos"]}
+    dataset = datasets.Dataset.from_dict(columns)
+    for data in (columns, dataset, dataset.to_pandas(), dataset.to_list()):
+        keys = keys_of(data=data, eval_dataset=data, formatting_func=function)
+        assert (
+            list(keys["data"]) == list(keys["data.validation"]) == [{"text": "one=uno"}, {"text": "two=dos"}]
+        )
+
+
+@needs_host
+def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    torch, tokenizers = pytest.importorskip("torch"), pytest.importorskip("tokenizers")
+    monkeypatch.chdir(tmp_path)
+    pieces = tokenizers.ByteLevelBPETokenizer()
+    pieces.train_from_iterator(["a"], special_tokens=["</s>"], show_progress=False)
+    pieces.save("pieces.json")
+    tokenizer = transformers.PreTrainedTokenizerFast(tokenizer_file="pieces.json", eos_token="</s>")
+    sizes = {"hidden_size": 32, "intermediate_size": 64, "num_hidden_layers": 1, "num_attention_heads": 2}
+    config = transformers.LlamaConfig(
+        vocab_size=len(tokenizer), max_position_embeddings=64, eos_token_id=0, **sizes
+    )
+    model = peft.get_peft_model(transformers.LlamaForCausalLM(config), peft.LoraConfig(r=4))
+    result = heliotrope.train(
+        model=model,
+        processing_class=tokenizer,
+        train_dataset=[{"n": n} for n in range(40)],
+        formatting_func=lambda row: f"After {row['n']} comes {row['n'] + 1}.",
+        args=trl.SFTConfig("out", max_steps=4, learning_rate=0.02, use_cpu=True),
+    )
+    assert (result.global_step, result.evaluate()["eval_loss"]) == (
+        4,
+        result.summary["validationLoss"]["after"],
+    )
+    assert result.metrics["train_loss"] == pytest.approx(torch.tensor(len(tokenizer)).log().item(), abs=0.3)
+    assert peft.LoraConfig.from_pretrained("out").lora_alpha == 8
+    ids = result.tokenizer("After 3", return_tensors="pt").input_ids
+    base, trained = model.unload(), result.merge_and_unload()(ids).logits
+    assert not torch.allclose(base(ids).logits, trained, atol=1e-3)
+    load = transformers.AutoModelForCausalLM.from_pretrained
+    for each in (
+        peft.PeftModel.from_pretrained(base, "out"),
+        load("out"),
+        load(result.save_model(merge=True)),
+    ):
+        torch.testing.assert_close(each(ids).logits, trained, atol=1e-4, rtol=0)
+    torch.testing.assert_close(load(result.save_model())(ids).logits, trained)
 
 
 def test_a_typical_script_of_trl_is_translated() -> None:
@@ -85,6 +181,8 @@ def test_a_typical_script_of_trl_is_translated() -> None:
         "reportTo": ["tensorboard"],
         "publish.hub": {"repo": "ada/tiny", "public": False},
         "seed": 9,
+        "inner.weightDecay": 0,
+        "inner.clipNorm": 1,
         "model.lora.rank": 4,
         "model.lora.alpha": 32,
         "model.lora.targets": ["q_proj", "v_proj"],
@@ -121,7 +219,7 @@ def test_one_error_lists_every_argument_by_name() -> None:
         peft_config=peft.LoraConfig(lora_dropout=0.05, use_dora=True),
     )
     assert sorted(re.match(r"\w+", each)[0] for each in problems) == [
-        *("callbacks", "hub_token", "learning_rate", "lora_dropout", "neftune_noise_alpha"),
+        *("callbacks", "hub_token", "learning_rate", "neftune_noise_alpha"),
         *("train_dataset", "trian_dataset", "use_dora"),
     ]
     assert "trian_dataset: There is no such setting. Did you mean `train_dataset=`?" in problems

@@ -14,6 +14,7 @@ from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.program import data
+from heliotrope.program.models import LoadedModel
 from heliotrope.program.records import class_names
 
 PathName = str | os.PathLike[str]
@@ -153,6 +154,8 @@ class _Converter:
         return converted
 
     def value(self, value: Any, key: str) -> Any:
+        if isinstance(value, LoadedModel):
+            return str(value.store(self.runs))
         # A `Result` is a path too, so a run can continue from another's model.
         if isinstance(value, os.PathLike):
             return os.path.abspath(os.path.expanduser(value))

@@ -13,13 +13,17 @@ import functools
 import json
 import math
 import os
+import re
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sized
 from pathlib import Path
 from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import UNSUPPORTED_OPTIONS, Settings, leaves_of
+from heliotrope.program.data import DATA_KEYS, is_records, is_splits
+from heliotrope.program.formatting import formatted
+from heliotrope.program.models import LoadedModel, config_of, library, tokenizer_changes
 from heliotrope.program.records import is_from
 
 Rule = Mapping[str, Any]
@@ -29,6 +33,30 @@ _CONFIGS = {"args": "TrainingArguments", "peft_config": "LoraConfig"}
 _GRPO = "trl.GRPOConfig"
 # The defaults of transformers, for settings that are combined with another.
 _BATCH, _BETAS = 8, (0.9, 0.999)
+# Defaults of config objects that are Heliotrope's too, or that TRL applies only to some data or hardware.
+_INERT_DEFAULTS = re.compile(
+    r"adam_epsilon|label_smoothing_factor|dataset_text_field|report_to|bf16|\w+_checkpointing|gradient_acc\w+"
+    r"|output_dir|lr_scheduler_kwargs"
+)
+# Settings without a rule that affect only logging, saving, evaluation, workers or speed.
+_UNUSED = re.compile(
+    r"(logging|log_level|log_on|dataloader|ddp|torch_compile|trackio|precompute_ref)_\w+|\w+_full_eval"
+    r"|eval_(delay|on_start|do_concat_batches|use_gather_object|packing)|torch_(compile|empty_cache_steps)"
+    r"|save_(only_model|on_each_node|safetensors)|include_(for_metrics|num_input_tokens_seen)"
+    r"|tf32|use_liger_kernel|liger_kernel_config|use_cache|auto_find_batch_size|project|debug|do_predict"
+    r"|prediction_loss_only|batch_eval_metrics|enable_jit_checkpoint|hub_strategy|hub_always_push|padding_free"
+    r"|skip_memory_metrics|full_determinism|group_by_length|length_column_name|activation_offloading|pad_token"
+    r"|overwrite_output_dir|evaluation_strategy|packing_strategy|shuffle_dataset|trust_remote_code|label_names"
+)
+_LOADING_OPTIONS = {"dtype", "torch_dtype", "attn_implementation", "device_map", "use_cache"}
+_METHODS: Mapping[str, Mapping[str, Any]] = {
+    "sft": {},
+    "dpo": {},
+    "lora": {"use_peft": True},
+    "qlora": {"use_peft": True, "load_in_4bit": True},
+    "full": {"use_peft": False},
+}
+_OLD_KEYS = {"batchSize": "batch", "sequenceLength": "context", "inner.learningRate": "inner.rate"}
 
 
 @dataclasses.dataclass
@@ -46,7 +74,7 @@ def _table() -> Any:
 
 
 def translate(function: str, settings: Settings | None, keywords: Mapping[str, Any]) -> Keywords:
-    """No data are read. A keyword replaces the same setting of a config object.
+    """No data are read. A config object's defaults apply too. A keyword replaces the same setting of it.
 
     :raises HelioError: HELIO-1001 that lists every argument that cannot be honored
     """
@@ -100,8 +128,10 @@ class _Translation:
         self._own: dict[str, Any] = {}
         self._direct: dict[str, Any] = {}
         self._configured: dict[str, Any] = {}
-        # The notable settings that a config object leaves at its class's defaults.
-        self._unset: dict[str, Any] = {}
+        # The settings that a config object leaves at its class's defaults.
+        self._defaults: dict[str, Any] = {}
+        self._processor: Any = None
+        self._method: str | None = None
         self._has_lora_config = False
         # For each translated key, the argument that has set it.
         self._origins: dict[str, str] = {}
@@ -109,18 +139,24 @@ class _Translation:
         self._notices: list[str] = []
 
     def take(self, name: str, value: Any) -> None:
-        is_object = name in ("model", "tokenizer") and hasattr(value, "name_or_path")
         is_key = name in _table()["keys"] and not (name == "market" and isinstance(value, str))
-        if is_object:
-            remedy = (
-                f"Pass model={value.name_or_path!r}" if name == "model" else "Remove it, to use the model's"
+        if name in ("tokenizer", "processing_class") and hasattr(value, "save_pretrained"):
+            self._processor = value
+        elif name == "method" and isinstance(value, str) and value.lower() in _METHODS:
+            self._method = value.lower()
+            self._direct = {**_METHODS[self._method], **self._direct}
+        elif name == "method":
+            self._problems.append(
+                f"method: Pass one of {', '.join(_METHODS)}. For GRPO, see docs/guides/rl.md."
             )
-            self._problems.append(f"{name}: A loaded {type(value).__name__} cannot be passed on. {remedy}.")
+        elif name == "ref_model":
+            if value is not None:
+                self._problems.append("ref_model: The reference is the model before training. Remove it.")
         elif is_key or not name.isidentifier():
             self._own[name] = value
         elif name in _CONFIGS:
             self._take_config(name, value)
-        elif name in self._rules:
+        elif name in self._rules or _UNUSED.fullmatch(name) or name == "model_init_kwargs":
             self._direct[name] = _plain(value)
         elif name.replace("_", "-") in UNSUPPORTED_OPTIONS:
             if value:
@@ -161,16 +197,23 @@ class _Translation:
             value = _plain(getattr(config, field.name))
             if not _is_default(config, field, rule):
                 self._configured[field.name] = value
-            elif rule.get("hasOtherDefault"):
-                self._unset[field.name] = value
+            elif "key" in rule and "unused" not in rule and not _INERT_DEFAULTS.fullmatch(field.name):
+                self._defaults[field.name] = value
 
     def finish(self) -> Keywords:
-        given = {
-            name: value for name, value in (self._configured | self._direct).items() if value is not None
-        }
+        self._take_model()
         own = leaves_of(self._own)
+        chosen = self._configured | self._direct
+        given = {
+            name: value
+            for name, value in (self._defaults_beside(chosen, own) | chosen).items()
+            if value is not None
+        }
+        self._fit_model(given, own)
+        self._approximate(given, own)
         self._combine(given, own)
-        unused = [name for name in given if self._rules.get(name, {}).get("unused") == "warn"]
+        self._format(given)
+        unused = [name for name in given if self._rule_of(name).get("unused") == "warn"]
         for name, value in given.items():
             for key, each in self._keys_for(name, value).items():
                 self._set(name, key, each, own)
@@ -187,20 +230,141 @@ class _Translation:
             self._notices.append(
                 f"These settings do not change the model, and are not used: {', '.join(unused)}."
             )
-        taken = own.keys() | self._result.keys.keys()
-        unset = [
-            f"{name}={each!r}" for name, each in self._unset.items() if self._rules[name]["key"] not in taken
-        ]
-        if unset:
-            self._notices.append(
-                "Heliotrope's defaults replace those of a config object. "
-                f"To keep these, pass them as keywords: {', '.join(unset)}."
-            )
         for notice in self._notices:
             warnings.warn(notice, stacklevel=4)
         # Sections come first, because `data` or `model` as a whole would replace the keys in it.
         self._result.keys = self._own | self._result.keys
         return self._result
+
+    def _rule_of(self, name: str) -> Rule:
+        return self._rules.get(name, {"unused": "warn"} if _UNUSED.fullmatch(name) else {})
+
+    def _defaults_beside(self, chosen: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+        """The defaults of config objects, without those whose key the caller has set under any name."""
+        taken = {*own, *(self._rule_of(name).get("key") for name in chosen)} - {"inner.betas"} | own.keys()
+        if taken & {"stop.steps", "stop.totalSteps"} or "steps" in self._result.flags:
+            taken.add("stop.epochs")
+        if self._direct.get("max_steps") == -1:
+            taken -= {"stop.epochs"} - own.keys()
+        if (own.get("inner.optimizer") or chosen.get("optim")) in ("sgd", "muon"):
+            taken.add("inner.betas")
+        taken |= {key for key, old in _OLD_KEYS.items() if old in own}
+        return {
+            name: value for name, value in self._defaults.items() if self._rules[name]["key"] not in taken
+        }
+
+    def _model(self) -> Any:
+        named = self._settings | leaves_of(self._own) | self._direct
+        names = ("model_name_or_path", "base_model", "model.base", "model")
+        return next((named[name] for name in names if name in named), None)
+
+    def _take_model(self) -> None:
+        model: Any = self._own.get("model")
+        if hasattr(model, "name_or_path"):
+            self._own["model"] = loaded = LoadedModel(model, self._processor)
+            if problem := loaded.problem():
+                self._problems.append(f"model: {problem}")
+            if is_from(model, "peft") and not self._has_lora_config:
+                self._take_config("peft_config", model.active_peft_config)
+        elif self._processor is not None:
+            changes = tokenizer_changes(self._model(), self._processor)
+            self._own |= changes or {}
+            if changes is None:
+                self._problems.append(
+                    "processing_class: It is not the named model's own. "
+                    "Pass the loaded model too, as in `model=AutoModelForCausalLM.from_pretrained(NAME)`."
+                )
+
+    def _fit_model(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
+        """Resolves the settings of config objects that depend on the model."""
+        model = self._model()
+        has_targets = given.keys() & {"target_modules", "lora_target_modules"} or "model.lora.targets" in own
+        needs_targets = "target_modules" in self._defaults and not has_targets
+        length = given.get("max_length")
+        config = config_of(model) if needs_targets or length else {}
+        positions = config.get("max_position_embeddings", config.get("n_positions"))
+        if isinstance(length, int) and isinstance(positions, int):
+            given["max_length"] = min(length, positions)
+        if needs_targets:
+            known = library("peft.utils").TRANSFORMERS_MODELS_TO_LORA_TARGET_MODULES_MAPPING
+            if config.get("model_type") in known:
+                given["target_modules"] = list(known[config["model_type"]])
+            else:
+                self._notices.append(
+                    "PEFT's target_modules for this model are unknown: all layers are adapted."
+                )
+        keys = [*own, *self._settings, *(self._rule_of(name).get("key", "") for name in given)]
+        is_adapted = any(key.startswith(("model.lora", "model.quant", "model.head")) for key in keys)
+        # A Trainer without `peft_config` trains all weights, and its learning rates are meant for that.
+        if (
+            self._defaults
+            and model is not None
+            and not (is_adapted or self._has_lora_config or self._has_file)
+        ):
+            given["use_peft"] = False
+
+    def _approximate(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
+        """Replaces or removes the values that the table would refuse, but that need not stop a script."""
+
+        def drop(name: str, reason: str) -> None:
+            self._notices.append(f"{name}={given.pop(name)!r} is not used: {reason}.")
+
+        if isinstance(given.get("lora_dropout"), float) and given["lora_dropout"]:
+            drop("lora_dropout", "adapters have no dropout")
+        if given.get("packing") is True:
+            drop("packing", "records stay whole, so a step has fewer of them than in TRL")
+        if re.fullmatch(r"paged_adamw\w+|adamw_(\w+_)?(\dbit|fused)", str(given.get("optim"))):
+            if given["optim"] not in self._rules["optim"]["values"]:
+                drop("optim", "AdamW keeps its state in full precision")
+            given["optim"] = "adamw_torch"
+        trackers = given.get("report_to")
+        trackers = [trackers] if isinstance(trackers, str) else trackers
+        if isinstance(trackers, list) and set(trackers) - {"none", "tensorboard", "mlflow"}:
+            self._notices.append(f"report_to={trackers!r}: only TensorBoard and MLflow receive metrics.")
+            given["report_to"] = [each for each in ("tensorboard", "mlflow") if {each, "all"} & set(trackers)]
+        options = given.get("model_init_kwargs")
+        if isinstance(options, Mapping) and options.keys() <= _LOADING_OPTIONS:
+            drop("model_init_kwargs", "each island chooses how to load the model")
+        if given.get("use_rslora") is True and isinstance(rank := given.get("lora_r", given.get("r")), int):
+            given |= {"use_rslora": False, "lora_alpha": given.get("lora_alpha", 8) * math.sqrt(rank)}
+        if isinstance(callbacks := given.get("callbacks"), list | tuple):
+            for each in callbacks:
+                if type(each).__name__ != "EarlyStoppingCallback" or each.early_stopping_threshold:
+                    return
+                self._set("callbacks", "stop.patience", each.early_stopping_patience, own)
+            del given["callbacks"]
+
+    def _format(self, given: dict[str, Any]) -> None:
+        if not callable(given.get("formatting_func")):
+            return
+        function, is_used = given.pop("formatting_func"), False
+        given.pop("dataset_text_field", None)
+        for values in (self._own, given):
+            for name in values:
+                if self._rule_of(name).get("key", name) in DATA_KEYS and values[name] is not None:
+                    values[name], is_used = formatted(values[name], function, name), True
+        if not is_used or any(key.startswith("data") for key in self._settings):
+            self._problems.append("formatting_func: Pass its data as `train_dataset=` and `eval_dataset=`.")
+
+    def _planned_steps(self, given: Mapping[str, Any], own: Mapping[str, Any]) -> Any:
+        """As transformers counts them. None if the number of records is unknown."""
+        steps = given.get("max_steps", own.get("stop.steps", self._result.flags.get("steps")))
+        data = given.get("train_dataset", self._own.get("data"))
+        data = data.get("train") if data is not None and is_splits(data) else data
+        if (
+            steps is not None
+            or not is_records(data)
+            or isinstance(data, Mapping)
+            or not isinstance(data, Sized)
+        ):
+            return steps
+        epochs = next(
+            (given[name] for name in ("epochs", "num_epochs", "num_train_epochs") if name in given), 3
+        )
+        batch = own.get(
+            "batchSize", given.get("batch_size", given.get("per_device_train_batch_size", _BATCH))
+        )
+        return math.ceil(own.get("stop.epochs", epochs) * math.ceil(len(data) / batch))
 
     def _combine(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
         """Applies the rules that involve several settings or no run-file key, and removes those settings."""
@@ -209,7 +373,6 @@ class _Translation:
         else:
             # As in transformers.
             given.pop("num_train_epochs", None)
-            self._unset.pop("num_train_epochs", None)
         # transformers 4 names a run after its folder.
         if given.get("run_name") == given.get("output_dir", "trainer_output"):
             del given["run_name"]
@@ -227,7 +390,7 @@ class _Translation:
         name = "warmup_ratio" if "warmup_ratio" in given else "warmup_steps"
         if isinstance(ratio := given.get(name), float) and 0 < ratio < 1:
             del given[name]
-            steps = given.get("max_steps", own.get("stop.steps"))
+            steps = self._planned_steps(given, own)
             if isinstance(steps, int):
                 self._set(name, "inner.warmupSteps", math.ceil(steps * ratio), own)
             else:
@@ -262,7 +425,7 @@ class _Translation:
             self._notices.append(f"output_dir is not used. Call wait().save_model({os.fspath(folder)!r}).")
 
     def _keys_for(self, name: str, value: Any) -> Mapping[str, Any]:
-        rule = self._rules.get(name, {})
+        rule = self._rule_of(name)
         text = value if isinstance(value, str) else _json(value)
         if "unused" in rule:
             return {}
@@ -305,6 +468,8 @@ class _Translation:
         has_lora = self._has_lora_config or given.get("use_peft")
         if has_lora and not any(key.startswith("model.lora") for key in (*own, *keys)):
             implied["model.lora"] = {}
+        if self._method == "dpo" and not any(key.startswith("dpo") for key in (*own, *keys, *self._settings)):
+            implied["dpo"] = {}
         keys |= {key: value for key, value in implied.items() if key not in own and key not in keys}
         # `data` must precede its keys.
         if "data" in keys:

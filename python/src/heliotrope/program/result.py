@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import functools
+import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Literal
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import PathName, option_words
+from heliotrope.program.models import config_of, library
 from heliotrope.program.prediction import predictions_of
 from heliotrope.program.process import Process, run
+from heliotrope.program.progress import Progress
 
 Format = Literal["transformers", "peft", "gguf", "onnx"]
 
-_LOAD = "Load the model with transformers, as in AutoModelForCausalLM.from_pretrained(result)."
+_ADAPTER_FILES = ("adapter_config.json", "adapter_model.safetensors")
 # What to do in place of the members of a Trainer or a model.
 _INSTEAD = {
-    "merge_and_unload": f"The adapters are already merged. {_LOAD}",
-    **dict.fromkeys(("generate", "model"), _LOAD),
-    **dict.fromkeys(("evaluate", "metrics", "state", "training_loss"), "The metrics are in result.summary."),
+    "generate": "Call result.model.generate.",
     "train": "The run has finished. To train on, pass model=result to heliotrope.train.",
 }
 
@@ -57,10 +60,112 @@ class Result(os.PathLike[str]):
         """Run `heliotrope export`, and return the written path."""
         return Path(run(["export", str(self.folder), *option_words({"format": format, "out": out})])["out"])
 
-    def save_model(self, output_dir: PathName | None = None) -> Path:
-        """Copy only the model's files, without the run's secrets and logs."""
+    def save_model(self, output_dir: PathName | None = None, *, merge: bool = False) -> Path:
+        """Copy only the model's files. As in TRL, a LoRA run gives its adapter, unless `merge` is set."""
         out = Path(self._given("output_dir", output_dir, "save_model('my-model')")).expanduser()
-        return self.folder if out.resolve() == self.folder.resolve() else self.export("transformers", out)
+        if out.resolve() == self.folder.resolve():
+            return self.folder
+        has_adapter = (self.folder / "adapter" / _ADAPTER_FILES[0]).exists()
+        reason = self._why_merged(out) if has_adapter and not merge else None
+        if has_adapter and not merge and reason is None:
+            out = self.export("peft", out)
+            base = _json_of(out / _ADAPTER_FILES[0])["base_model_name_or_path"]
+            Progress().say(
+                f"{out} has the LoRA adapter for {base}. For whole weights: save_model(merge=True)"
+            )
+            return out
+        out = self.export("transformers", out)
+        # transformers would apply the adapter of an earlier save on top of these weights.
+        if not (self.folder / _ADAPTER_FILES[0]).exists():
+            for name in _ADAPTER_FILES:
+                (out / name).unlink(missing_ok=True)
+        Progress().say(
+            f"{out} has the whole model{f', not the adapter, because {reason}' if reason else ''}."
+        )
+        return out
+
+    def _why_merged(self, out: Path) -> str | None:
+        """Why the adapter in `out` would not load as the trained model."""
+        adapter, config = _json_of(self.folder / "adapter" / _ADAPTER_FILES[0]), config_of(self.folder)
+        if (self._record().get("adapterMerge") or {}).get("into") == "dequantized":
+            return "the adapter suits only the rounded base that it was trained on"
+        if _json_of(self.folder / "preparation.json").get("kind") == "classifier":
+            return "it is a classifier"
+        if adapter.get("trainable_token_indices"):
+            base = config_of(adapter["base_model_name_or_path"])
+            if any(base.get(name) != config.get(name) for name in ("vocab_size", "eos_token_id")):
+                return "its tokens differ from the base's"
+        return "the folder already held a whole model" if (out / "config.json").exists() else None
+
+    @functools.cached_property
+    def model(self) -> Any:
+        """The model in transformers, with any adapters merged."""
+        transformers = library("transformers")
+        name = (config_of(self.folder).get("architectures") or ["AutoModel"])[0]
+        return getattr(transformers, name, transformers.AutoModel).from_pretrained(str(self))
+
+    @functools.cached_property
+    def tokenizer(self) -> Any:
+        """The model's tokenizer in transformers."""
+        return library("transformers").AutoTokenizer.from_pretrained(str(self))
+
+    def merge_and_unload(self) -> Any:
+        """As `model`."""
+        return self.model
+
+    @property
+    def global_step(self) -> int:
+        """The run's steps."""
+        record = self._record()
+        return int(record.get("step", record.get("runStep", record["steps"])))
+
+    @property
+    def training_loss(self) -> float | None:
+        """The mean of the logged training losses. Not every step is logged."""
+        losses = [each["loss"] for each in self.state.log_history if "loss" in each]
+        return sum(losses) / len(losses) if losses else None
+
+    @property
+    def metrics(self) -> dict[str, float]:
+        """Those of `train_loss`, `eval_loss`, `train_runtime` and `epoch` that are known."""
+        record = self._record()
+        loss = record.get("validationLoss")
+        metrics = {
+            "train_loss": self.training_loss,
+            "eval_loss": loss.get("after") if isinstance(loss, Mapping) else loss,
+            "train_runtime": record.get("wallS"),
+            "epoch": (record.get("work") or {}).get("epochs"),
+        }
+        return {name: value for name, value in metrics.items() if value is not None}
+
+    def evaluate(self) -> dict[str, float]:
+        """The `eval_loss` that the run has measured for this model."""
+        return {name: value for name, value in self.metrics.items() if name in ("eval_loss", "epoch")}
+
+    @property
+    def state(self) -> SimpleNamespace:
+        """The `global_step` and `log_history` of a TrainerState."""
+        file = self.folder / "metrics.jsonl"
+        history: dict[tuple[str | None, int], dict[str, Any]] = {}
+        for event in map(json.loads, file.read_bytes().splitlines() if file.exists() else ()):
+            if event["kind"] == "evaluation":
+                history[None, event["runStep"]] = {"eval_loss": event["loss"], "step": event["runStep"]}
+            elif event["kind"] == "progress" and (each := event["progress"]).get("loss") is not None:
+                names = {
+                    "loss": "loss",
+                    "grad_norm": "gradNorm",
+                    "learning_rate": "learningRate",
+                    "step": "step",
+                }
+                if each["step"]:
+                    history[event["island"], each["step"]] = {
+                        name: each.get(key) for name, key in names.items()
+                    }
+        return SimpleNamespace(global_step=self.global_step, log_history=list(history.values()))
+
+    def _record(self) -> Mapping[str, Any]:
+        """A job's status has less than the summary in its folder."""
+        return _json_of(self.folder / "summary.json") or self._summary
 
     def save_pretrained(self, save_directory: PathName) -> Path:
         """As `save_model`."""
@@ -119,6 +224,10 @@ def finished(result: Result, function: str) -> Result:
 
 def resume_hint(function: str, folder: PathName) -> str:
     return f"To resume: heliotrope.{function}(resume={os.fspath(folder)!r})"
+
+
+def _json_of(file: Path) -> dict[str, Any]:
+    return dict(json.loads(file.read_text("utf-8"))) if file.exists() else {}
 
 
 def _identity_of(folder: Path) -> str | None:

@@ -8,6 +8,7 @@ import { HelioError } from '../util/errors.ts';
 import { withoutErrorLabel } from '../util/foreign-errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
+import { withOwnCommand } from './guessed-commands.ts';
 import { loadCommands, programWith } from './load-program.ts';
 
 function usageError(error: CommanderError): HelioError {
@@ -50,12 +51,13 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
   let status = 0;
   try {
     if (process.env.HELIOTROPE_PLUGINS) (await import('../outer/plugin-rules.ts')).addPluginRules(await loadPlugins());
-    const program = programWith(await loadCommands(argv.slice(2)), (result) => {
+    const args = await withOwnCommand(argv.slice(2));
+    const program = programWith(await loadCommands(args), (result) => {
       status = result;
     });
     // Node writes the cache on exit: too late for the processes that this one starts, and never if it is killed.
     flushCompileCache();
-    await program.parseAsync(await withLateArguments(argv));
+    await program.parseAsync(await withLateArguments([...argv.slice(0, 2), ...args]));
     return status;
   } catch (error) {
     return explain(error, argv);

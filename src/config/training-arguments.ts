@@ -1,7 +1,8 @@
 /**
  * The settings of transformers, TRL and PEFT, and the run-file keys that correspond to them. They are suggested for
  * unknown keys and listed in docs/reference/training-arguments.md. In a run file they are not aliases: many differ in
- * unit or meaning. The Python functions translate them, by a copy that `npm run generate` writes.
+ * unit or meaning. The commands translate them (src/cli/common/foreign-settings.ts), and so do the Python functions, by
+ * a copy that `npm run generate` writes.
  */
 import { foldKey } from '../formats/unknown-key.ts';
 
@@ -339,6 +340,31 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     note: 'Write a Hub data set as hf://datasets/OWNER/NAME.',
     python: { why: 'A Hub data set is named by its address.', instead: "data='hf://datasets/OWNER/NAME'" },
   },
+  ...['dataset_config', 'dataset_train_split'].map((name) => ({
+    name,
+    note: 'The commands add it to the address of dataset_name.',
+    python: { why: 'It is part of the address.', instead: "data='hf://datasets/OWNER/NAME?config=en&split=train'" },
+  })),
+  ...['dtype', 'torch_dtype'].map((name) => ({
+    name,
+    key: 'inner.precision',
+    python: {
+      values: {
+        auto: {},
+        float32: {},
+        bfloat16: { 'inner.precision': 'bfloat16' },
+        float16: { 'inner.precision': 'float16' },
+      },
+      why: 'The types are auto, float32, bfloat16 and float16.',
+      instead: `${name}='auto'`,
+    },
+  })),
+  { name: 'lora_modules_to_save', key: 'model.lora.modulesToSave', python: SAME },
+  { name: 'evaluation_strategy', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
+  ...['attn_implementation', 'overwrite_output_dir', 'save_only_model', 'tf32', 'trust_remote_code'].map((name) => ({
+    name,
+    python: UNUSED,
+  })),
   { name: 'train_dataset', key: 'data', python: SAME },
   { name: 'eval_dataset', key: 'data.validation', python: SAME },
   { name: 'validation_file', key: 'data.validation', python: SAME },

@@ -8,7 +8,7 @@ import { buildProgram } from '../../src/cli/program.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 
 const ADDRESS = 'host port announce trustProxy allowOrigin tlsCert tlsKey';
-const RUN_FLAGS = 'model data lr epochs steps batchSize set settings';
+const RUN_FLAGS = 'model data lr epochs steps batchSize set settings config';
 const CONDITIONS = `maxCarbon maxPrice prefer minSpeed minUplink minReliability gpu minGpuMemory region attribute
   signedBy hours sdl`;
 
@@ -48,7 +48,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
     rent hours lora quantization context`,
   eval: 'compare data tokens task limit fewshot chat context field promptField completionField device',
   predict: 'data out',
-  runs: `${RUN_FLAGS} out withKeys host name local budget deadline follow upload yes format remove shareName details`,
+  runs: `${RUN_FLAGS} out withKeys host name local budget deadline follow upload yes format remove shareName details running`,
   dashboard: 'port public',
   token: 'role name expires run island',
   market: `${ADDRESS} ${CONDITIONS} store fee silence parent market islands budget stand byHand keep all`,

@@ -1,9 +1,17 @@
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { Command } from 'commander';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { parse } from 'yaml';
-import { applyRunFlags, type RunFlags, splitArguments, withRunAsModel } from '../../src/cli/common/run-flags.ts';
+import {
+  applyRunFlags,
+  type RunFlags,
+  splitArguments,
+  withRunAsModel,
+  withRunFlags,
+} from '../../src/cli/common/run-flags.ts';
+import { withOwnCommand } from '../../src/cli/guessed-commands.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
 import { commandHash, offerToResume, storeCommandHash } from '../../src/cli/train/resume-offer.ts';
 import { bundleRun } from '../../src/client/run-bundle.ts';
@@ -24,6 +32,9 @@ const FILES = {
   'sweep.yaml': 'data: chats.jsonl\nsweep: { parameters: { inner.learningRate: [1, 2] } }\n',
   'runs/chats/run.yaml': 'data: ../../chats.jsonl\n',
   'runs/chats/run.id': 'id',
+  'done/run.yaml': 'data: ../../chats.jsonl\n',
+  'done/summary.json': '{"status":"finished","validationLoss":{}}',
+  'sft.yaml': 'model_name_or_path: a/b\ndataset_name: chats.jsonl\nlearning_rate: 2.0e-4\nlogging_steps: 1\n',
   'chats.yaml': 'data: chats.jsonl\n',
 };
 
@@ -77,6 +88,43 @@ it.each<[string | undefined, RunFlags, string]>([
   ],
 ])('%s with %j has the keys of the equivalent run file', (file, flags, expected) => {
   expect(applyRunFlags(file, flags, 'train').document).toEqual(parse(`{${expected}}`));
+});
+
+const SFT = 'model: a/b, data: chats.jsonl, inner: {learningRate: 0.0002}';
+
+it.each([
+  ['--config sft.yaml', SFT],
+  ['sft.yaml --lr 0.5', SFT.replace('0.0002', '0.5')],
+  ['sft.yaml --learning-rate=0.5 --max_steps -1', SFT.replace('0.0002', '0.5')],
+  ['--config sub/run.yaml --use_peft', FILE],
+  ['--use_peft False --lora_r 2 sub/run.yaml', FILE.replace(', lora: {rank: 4}', '')],
+  ['sft.yaml model.lora.rank=4 model.lora=true', SFT.replace('a/b', '{base: a/b, lora: {rank: 4}}')],
+  [
+    '--model_name_or_path a/b --dataset_name c/d --dataset_config en --use_peft --lora_r 4 --lora_target_modules q_proj v_proj --load_in_4bit --report_to none',
+    'model: {base: a/b, lora: {rank: 4, targets: [q_proj, v_proj]}, quantization: nf4}, data: "hf://datasets/c/d?config=en", reportTo: none',
+  ],
+  [
+    'chats.yaml --per_device_train_batch_size 2 --gradient_accumulation_steps 4 --max_steps 25 --warmup_ratio 0.1 --bf16 --no_gradient_checkpointing seed=3',
+    'data: chats.jsonl, batchSize: 8, seed: 3, stop: {steps: 25}, inner: {microBatches: 4, warmupSteps: 3, precision: bfloat16, gradientCheckpointing: false}',
+  ],
+])("TRL's `%s` has the keys of the equivalent run file", (line, expected) => {
+  let document: unknown;
+  withRunFlags(new Command('train').exitOverride())
+    .action((first, others, flags) => {
+      document = applyRunFlags(...splitArguments(first, others, flags), 'train').document;
+    })
+    .parse(line.split(' '), { from: 'user' });
+  expect(document).toEqual(parse(`{${expected}}`));
+});
+
+it.each([
+  ['--runs list ls --json', '--runs list runs list --json'],
+  ['run done Hello', 'chat done Hello'],
+  ['run a/b', 'chat a/b'],
+  ['serve done --port 1', 'chat --serve done --port 1'],
+  ...['run stop done', 'run sub/run.yaml', 'serve chats', 'serve run.json'].map((line) => [line, line]),
+])('`%s` means `%s`', async (line, expected) => {
+  expect((await withOwnCommand(line.split(' '))).join(' ')).toBe(expected);
 });
 
 it('takes key=value arguments with and without a run file', () => {
@@ -143,8 +191,11 @@ it.each([
   ['train chats.yaml --learning-rate fast', '--lr fast: inner.learningRate is "fast"'],
   ['train chats.yaml --max_steps=0', '--steps 0: stop.steps is 0'],
   ['train chats.yaml --per_device_train_batch_size 0', '--batch-size 0: batchSize is 0'],
-  ['train chats.yaml --weight-decay 0.1', 'For --weight-decay, use --set inner.weightDecay=VALUE.'],
-  ['train chats.yaml --dataset_name a/b', 'For --dataset_name, use --data.'],
+  ['train chats.yaml --weight-decay much', '--weight-decay: inner.weightDecay is "much"'],
+  ['train chats.yaml --packing --no_such 1', 'Use --packing False.\n      - --no_such: There is no such setting'],
+  ['train chats.yaml --lr 1 --learning_rate 2', 'also sets inner.learningRate'],
+  ['serve --config sft.yaml --lora_r many', '--lora_r: model.lora.rank is "many"'],
+  ['submit sft.yaml --warmup_ratio 0.1', 'use --warmup_steps 10'],
   ['serve --data chats.jsonl --lr fast', '--lr fast: inner.learningRate is "fast"'],
   ['serve chats.yaml seed=x', '--set seed=x: seed is "x"'],
   ['serve --model a/b', 'heliotrope chat a/b --serve'],
@@ -154,7 +205,7 @@ it.each([
   ['runs submit sweep.yaml --lr 1', '--lr 1: sweep.parameters also sets inner.learningRate'],
   ['train chats', 'heliotrope train --resume chats'],
   ['serve chats', 'heliotrope chat chats --serve'],
-  ['run chats', 'heliotrope chat chats'],
+  ['run none', 'heliotrope chat none'],
 ])('`%s` fails with "%s"', async (line, expected) => {
   const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   try {

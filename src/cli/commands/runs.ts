@@ -19,14 +19,19 @@ const { shareRun } = lazyModule(() => import('./share.ts'));
 
 export function registerRuns(registrar: Registrar): void {
   const { command, finish, context } = registrar;
-  const list = async (): Promise<void> => finish(await runs(context()));
+  const list = async ({ running }: { readonly running?: boolean }): Promise<void> =>
+    finish(await runs(context(), running));
   const group = command(
     'runs',
     'list, compare, export and import the runs in the runs folder; submit and control the runs of a host',
     '  heliotrope runs --json\n  heliotrope runs compare my-run my-run-1\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz\n  heliotrope runs submit my-run.yaml    # to `heliotrope serve` without a run file\n  heliotrope runs status\n  heliotrope runs stop my-run\n  heliotrope runs logs my-job --follow\n  heliotrope runs download my-job',
   ).action(list);
   group.commandsGroup('In the runs folder:');
-  group.command('list').description('list the runs in the runs folder (the default)').action(list);
+  group
+    .command('list')
+    .description('list the runs in the runs folder (the default)')
+    .option('--running', 'only those that are running')
+    .action(list);
   group
     .command('compare <run> <others...>')
     .description('show the settings in which runs differ, and their results')
@@ -55,14 +60,16 @@ export function registerRuns(registrar: Registrar): void {
   addJobCommands(group.commandsGroup('On a community server, after `heliotrope login`:'), registrar);
 }
 
-export async function runs(context: CommandContext): Promise<number> {
+export async function runs(context: CommandContext, onlyRunning = false): Promise<number> {
   const latest = latestRun(context.runs);
-  const rows = listRuns(context.runs).map((name) => {
+  const all = listRuns(context.runs).map((name) => {
     const outcome = outcomeOf(path.join(context.runs, name));
     const simulation = simulationOf({ folder: path.join(context.runs, name) }) ?? null;
     return { name, latest: name === latest, ...outcome, simulation };
   });
+  const rows = all.filter(({ isRunning }) => isRunning || !onlyRunning);
   if (context.json) printJson(rows);
+  else if (rows.length === 0 && onlyRunning) print('No run is running.');
   else if (rows.length === 0) print(`No runs in ${context.runs}. Train one: heliotrope train RUN.yaml`);
   else {
     const nameWidth = Math.max('run'.length, ...rows.map(({ name }) => name.length));

@@ -69,7 +69,11 @@ export function registerServe({ command, finish, context }: Registrar): void {
     'host a run for islands to join; without a run file or --data, start and host runs from a browser',
     '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8\n\nTo serve a trained model to OpenAI clients: heliotrope chat RUN --serve',
   );
-  withAddress(withRunFlags(serving), 7_420)
+  const config = new Option(
+    '--config <file>',
+    'YAML file with these options; environment variables (HELIOTROPE_PORT …) override it',
+  );
+  withAddress(withRunFlags(serving, config), 7_420)
     .option(...NAME_OPTION)
     .option(...ISLANDS_OPTION)
     .option(...VERBOSE_OPTION)
@@ -140,7 +144,6 @@ export function registerServe({ command, finish, context }: Registrar): void {
       '--standby',
       'wait as a standby and take over when the process that hosts the run stops; failover between machines needs --store and --blobs',
     )
-    .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_PORT …) override it')
     .addOption(new Option('--log <format>', 'write structured logs to stderr').choices(['json']))
     .option('--jsonl', 'print every event as a line of JSON on stdout')
     .addOption(exitOnStdinCloseOption())

@@ -74,12 +74,15 @@ import {
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
 const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
+const { writeModel } = lazyModule(() => import('../../artifacts/model/export-model.ts'));
 
 export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
   readonly name?: string;
   readonly verbose?: boolean;
   /** Resumes the run that the same settings left unfinished. It is `resume=True` in Python. */
   readonly resumeSame?: boolean;
+  /** Receives a copy of the trained model. It is TRL's `--output_dir`. */
+  readonly outputDir?: string;
   /** Rents the islands instead of starting them on this machine. */
   readonly on?: 'market';
 }
@@ -187,6 +190,11 @@ async function trainHere(
   if (summary.status === 'interrupted') {
     const kept = (summary.checkpointStep ?? summary.steps) > 0 ? 'Stopped with a checkpoint. ' : '';
     tell(`${kept}To resume: heliotrope train --resume ${runArgument(folder)}`);
+  }
+  const out = options.outputDir;
+  if (out !== undefined && summary.status === 'finished' && path.resolve(out) !== path.resolve(folder)) {
+    await writeModel(folder, { format: 'transformers', type: 'f16', out }, runs, tell);
+    tell(`The model for transformers is in ${out}.`);
   }
   return exitStatusOf(summary);
 }

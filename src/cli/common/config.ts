@@ -45,7 +45,8 @@ function onlyOne([name, old]: readonly string[], place?: string): string | undef
   return name;
 }
 
-function readSettings(file: string, command: string, options: readonly Option[]): Readonly<Record<string, unknown>> {
+/** @throws HelioError unless the file is a YAML mapping */
+export function readMapping(file: string): Readonly<Record<string, unknown>> {
   let settings: unknown;
   try {
     settings = parse(decodeYaml(readFileSync(file), { name: file, code: 'HELIO-1006' }));
@@ -58,13 +59,18 @@ function readSettings(file: string, command: string, options: readonly Option[])
       'Fix the file and run the command again.',
     );
   }
-  const known = options.map((option) => option.name());
   if (settings === null || typeof settings !== 'object' || Array.isArray(settings)) {
     const remedy = 'Write one option per line, for example `port: 7420`.';
     throw new HelioError('HELIO-1006', `${file} is not a mapping of options.`, remedy);
   }
+  return settings as Readonly<Record<string, unknown>>;
+}
+
+function readSettings(file: string, command: string, options: readonly Option[]): Readonly<Record<string, unknown>> {
+  const settings = readMapping(file);
+  const known = options.map((option) => option.name());
   const unknown = Object.keys(settings).find((key) => !options.flatMap(namesOf).includes(key));
-  if (unknown === undefined) return settings as Readonly<Record<string, unknown>>;
+  if (unknown === undefined) return settings;
   throw new HelioError(
     'HELIO-1006',
     `${file}: unknown option ${unknown}.`,

@@ -1,7 +1,7 @@
 /** The options of `train`, `serve`, `runs submit` and `runs quote` that set keys of a run file. */
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { isMapping } from '../../config/defaults/table-defaults.ts';
 import { CHAT_MODEL } from '../../config/draft/run-file-text.ts';
 import { runNameOf } from '../../config/draft/run-name.ts';
@@ -15,7 +15,7 @@ import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { withoutSecrets } from '../../util/secret-text.ts';
 import { collect } from './arguments.ts';
-import { guessedFlagAdvice, synonymOptions } from './guessed-flags.ts';
+import { ASSIGNMENT, withForeignFlags } from './guessed-flags.ts';
 import { LONG_FORMS, readSettings, settingsOption } from './settings-file.ts';
 import { hintAtUnknown } from './unknown-command.ts';
 
@@ -27,6 +27,8 @@ export interface RunFlags {
   readonly steps?: string;
   readonly batchSize?: string;
   readonly set?: readonly string[];
+  /** The keys for the flags of transformers and TRL. */
+  readonly translated?: readonly Override[];
   readonly settings?: string | undefined;
   /** Sets the key `name`. It is `train --name`; the `--name` of `runs submit` is not part of the run file. */
   readonly runName?: string | undefined;
@@ -40,12 +42,12 @@ export interface FlaggedRun {
   readonly document?: object;
 }
 
-const SET_HINT = 'Set any key of a run file with --set KEY=VALUE, such as --set model.lora.rank=16.';
+const SET_HINT =
+  'Set any key of a run file with --set KEY=VALUE, such as --set model.lora.rank=16 or --set "model.lora.targets=[q_proj, v_proj]".';
 
 /** Adds the arguments `[run.yaml] [key=value...]` and the options of {@link RunFlags}. */
-export function withRunFlags(command: Command): Command {
-  for (const option of synonymOptions()) command.addOption(option);
-  return hintAtUnknown(command, 'unknownOption', (flag) => guessedFlagAdvice(flag) ?? SET_HINT)
+export function withRunFlags(command: Command, config = new Option('--config <file>').hideHelp()): Command {
+  return hintAtUnknown(withForeignFlags(command), 'unknownOption', () => SET_HINT)
     .argument('[run.yaml]')
     .argument('[key=value...]')
     .option('--model <name>', 'model to fine-tune: a Hugging Face Hub name, or a folder')
@@ -55,6 +57,7 @@ export function withRunFlags(command: Command): Command {
     .option('--steps <n>', 'steps of each island (stop.steps), in place of epochs')
     .option('--batch-size <n>', 'batch of one island in one step (batchSize)')
     .option('--set <key=value>', 'any key of a run file: model.lora.rank=16; null removes it; may be repeated', collect)
+    .addOption(config)
     .addOption(settingsOption());
 }
 
@@ -66,8 +69,6 @@ export function withRunAsModel<Flags extends RunFlags>(flags: Flags, runs: strin
   if (model === undefined || existsSync(model) || hubModelOf(model) !== undefined) return flags;
   return { ...flags, model: orUndefined(() => findRun(runs, model)) ?? model };
 }
-
-const ASSIGNMENT = /^([\w-]+(?:\.[^.=]+)*)=(.*)$/s;
 
 /**
  * Tells the run file from `key=value` arguments, which mean the same as `--set`, and from the further files into which
@@ -103,8 +104,19 @@ export function splitArguments<Flags extends RunFlags>(
   ];
 }
 
-export const hasRunFlags = ({ model, data, lr, epochs, steps, batchSize, set, settings, runName }: RunFlags): boolean =>
-  (model ?? data ?? lr ?? epochs ?? steps ?? batchSize ?? set ?? settings ?? runName) !== undefined;
+export const hasRunFlags = ({
+  model,
+  data,
+  lr,
+  epochs,
+  steps,
+  batchSize,
+  set,
+  translated,
+  settings,
+  runName,
+}: RunFlags): boolean =>
+  (model ?? data ?? lr ?? epochs ?? steps ?? batchSize ?? set ?? translated ?? settings ?? runName) !== undefined;
 
 /**
  * @param command the words after `heliotrope`, for suggestions
@@ -117,7 +129,11 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
   }
   if (file !== undefined && !hasRunFlags(flags)) return { file };
   const settings = flags.settings === undefined ? undefined : readSettings(flags.settings);
-  const assignments = [...(settings?.assignments ?? []), ...(flags.set ?? []).map(assignmentOf)];
+  const written = file === undefined ? {} : readDocument(file);
+  const assignments = withLoraSwitch(
+    [...(settings?.assignments ?? []), ...(flags.translated ?? []), ...(flags.set ?? []).map(assignmentOf)],
+    written,
+  );
   const model = flags.model ?? settings?.model;
   const data = settings?.data === undefined ? flags.data : [...(flags.data ?? []), ...settings.data];
   // The islands of a hosted run may bring all of its data.
@@ -125,10 +141,22 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
   if (needsData && (file ?? data) === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
     throw missingData(command, shellWord(model ?? CHAT_MODEL));
   const all = { ...flags, ...(model !== undefined && { model }), ...(data !== undefined && { data }) };
-  const named = overridesOf(all, file === undefined ? {} : readDocument(file), assignments);
+  const named = overridesOf(all, written, assignments);
   for (const override of named) refuseReplaced(override, assignments);
   const document = withOverrides(file, [...named, ...assignments]);
   return { file: file ?? `${runNameOf(data?.[0] ?? '')}.yaml`, document };
+}
+
+/** `model.lora=true` turns the adapter on and keeps its other keys. `model.lora=false` removes it. */
+function withLoraSwitch(assignments: readonly Override[], { model }: Readonly<Record<string, unknown>>): Override[] {
+  const isSwitch = ({ key, value }: Override, to: boolean): boolean => key === 'model.lora' && value === to;
+  const on =
+    isMapping(model) && model.lora !== undefined ? undefined : assignments.find((each) => isSwitch(each, true));
+  const others = assignments.filter((each) => !isSwitch(each, true));
+  return [
+    ...(on === undefined ? [] : [{ ...on, value: {} }]),
+    ...others.map((each) => (isSwitch(each, false) ? { ...each, value: null } : each)),
+  ];
 }
 
 export const settingsOnResume = (command: string, run: string): HelioError =>

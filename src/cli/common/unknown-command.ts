@@ -25,11 +25,10 @@ export function hintAtUnknown(
 const GUESSED_COMMANDS = new Map(
   Object.entries({
     'runs compare RUN RUN': ['compare', 'diff'],
-    runs: ['list', 'ls', 'ps'],
-    'runs submit RUN.yaml': ['submit'],
-    'status RUN': ['show'],
+    'runs remove RUN (on a host; otherwise delete the folder runs/RUN)': ['rm'],
+    'chat OWNER/NAME': ['pull'],
     'export RUN --push OWNER/NAME': ['push'],
-    'train --model MODEL --data FILE': ['finetune', 'fine-tune', 'sft', 'dpo'],
+    'train --model MODEL --data FILE': ['create', 'dpo'],
     'sample RUN --prompt TEXT': ['generate'],
   }).flatMap(([command, words]) => words.map((word) => [word, `Use: heliotrope ${command}`] as const)),
 );

@@ -4,6 +4,7 @@ import { statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { OpenAPIHono } from '@hono/zod-openapi';
 import { cors } from 'hono/cors';
+import { getPath } from 'hono/utils/url';
 import { HelioError } from '../../util/errors.ts';
 import type { Api, ApiEnvironment, ApiOptions } from '../api/context.ts';
 import { problem, problemOf } from '../api/problem.ts';
@@ -46,7 +47,10 @@ export function localOpenAiApi(
       report,
       prepare: async () => ({ kind: 'generate', weights: savedWeights(folder), generation, threads }),
     });
-  const app: Api = new OpenAPIHono<ApiEnvironment>();
+  // Clients of Ollama and vLLM expect the routes under /v1.
+  const app: Api = new OpenAPIHono<ApiEnvironment>({
+    getPath: (request) => getPath(request).replace(/^\/v1(?=\/)/, PREFIX),
+  });
   app.onError((error, c) => {
     if (error instanceof HelioError) return problemOf(c, error);
     onFault(error, `${c.req.method} ${c.req.path}`);

@@ -139,6 +139,13 @@ it("`chat --serve` answers OpenAI's client, with its key and for its model only"
   expect([full.choices[0]!.finish_reason, full.usage!.total_tokens]).toEqual(['length', 64]);
 });
 
+it('`chat --serve` also answers under /v1, with the same key', async () => {
+  const { app, close } = localOpenAiApi({ id: 'chat', folder }, 'key', fail);
+  onTestFinished(close);
+  expect((await app.request('/v1/models', { headers: { authorization: 'Bearer key' } })).status).toBe(200);
+  expect((await app.request('/v1/models')).status).toBe(401);
+});
+
 it('`chat --serve` answers a CORS preflight, and a web page still needs the key', async () => {
   const { app, close } = localOpenAiApi({ id: 'chat', folder }, 'key', fail);
   onTestFinished(close);

@@ -15,7 +15,7 @@ from heliotrope.program.result import Result, finished, resume_hint
 
 
 class Host:
-    """A hosted run. It stops with a checkpoint when its `with` block or Python ends."""
+    """A hosted run, stopped with a checkpoint when its `with` block or Python ends."""
 
     def __init__(self, process: Process) -> None:
         assert process.hosting is not None
@@ -25,11 +25,11 @@ class Host:
 
     @property
     def invitation(self) -> str:
-        """The link with which islands join."""
+        """The islands' join link."""
         return self._invitation
 
     def wait(self) -> Result:
-        """Wait until the run has finished. An interrupt stops it."""
+        """Wait for the end. An interrupt stops the run."""
         self._process.progress.draws_in_terminal = True
         try:
             self._process.wait()
@@ -69,7 +69,7 @@ def serve(
 ) -> Host:
     """Start `heliotrope serve` in the background, with arguments as for `train`.
 
-    Repeating the call returns the same host while it runs.
+    Repeating the call returns the running host.
     """
     given = translate("serve", settings, keys)
     resume = resume or given.resume

@@ -23,7 +23,7 @@ _EARLIER_MODEL = "earlier-model"
 
 
 class Job:
-    """A submitted run, which continues without this process."""
+    """A submitted run, which outlives this process."""
 
     def __init__(
         self, id: str, *, host: str | None = None, runs: PathName | None = None, local: bool = False
@@ -39,11 +39,11 @@ class Job:
         self._given = {"host": host, "runs": runs and str(self._runs), "local": local}
 
     def status(self) -> Mapping[str, Any]:
-        """The output of `heliotrope runs status`."""
+        """As `heliotrope runs status`."""
         return self._status(None)
 
     def wait(self, out: PathName | None = None) -> Result:
-        """Wait for the end, and download the model. An interrupt leaves the job running."""
+        """Wait, then download the model. An interrupt leaves the job running."""
         progress = Progress()
         try:
             status = self._follow(progress)
@@ -80,7 +80,7 @@ class Job:
         return Result(Path(run(words, progress=progress)["out"]), status)
 
     def cancel(self) -> None:
-        """End the job, and keep its model so far."""
+        """End the job, keeping its model."""
         run(["runs", "stop", self.id, *self._target])
 
     def __repr__(self) -> str:
@@ -144,7 +144,7 @@ def submit(
 ) -> Job:
     """Run `heliotrope runs submit`, with arguments as for `train`.
 
-    Each call uploads the data and accepts the quote without asking. The budget defaults to the quote's.
+    Each call uploads the data and accepts the quote, whose budget is the default.
     """
     given = translate("submit", settings, keys)
     named: Options = {**given.flags, "budget": budget, "deadline": deadline, "host": host, "yes": True}

@@ -28,7 +28,7 @@ _INSTEAD = {
 
 
 class Result(os.PathLike[str]):
-    """A trained model. Pass it to `from_pretrained` as a path; LoRA adapters are merged into its weights."""
+    """A trained model, usable as a path in `from_pretrained`. LoRA adapters are merged."""
 
     def __init__(self, folder: Path, summary: Mapping[str, Any]) -> None:
         self._folder = folder
@@ -39,7 +39,7 @@ class Result(os.PathLike[str]):
 
     @property
     def folder(self) -> Path:
-        """The model's folder, also after a later run has renamed it."""
+        """The model's folder, even after renaming."""
         if self._identity is None or _identity_of(self._folder) == self._identity:
             return self._folder
         for folder in self._folder.parent.glob(f"{self._folder.name}-*"):
@@ -57,11 +57,11 @@ class Result(os.PathLike[str]):
         return self._summary
 
     def export(self, format: Format, out: PathName | None = None) -> Path:
-        """Run `heliotrope export`, and return the written path."""
+        """Return the path from `heliotrope export`."""
         return Path(run(["export", str(self.folder), *option_words({"format": format, "out": out})])["out"])
 
     def save_model(self, output_dir: PathName | None = None, *, merge: bool = False) -> Path:
-        """Copy only the model's files. As in TRL, a LoRA run gives its adapter, unless `merge` is set."""
+        """Copy only model files: for LoRA, the adapter, unless `merge`."""
         out = Path(self._given("output_dir", output_dir, "save_model('my-model')")).expanduser()
         if out.resolve() == self.folder.resolve():
             return self.folder
@@ -99,14 +99,14 @@ class Result(os.PathLike[str]):
 
     @functools.cached_property
     def model(self) -> Any:
-        """The model in transformers, with any adapters merged."""
+        """The transformers model."""
         transformers = library("transformers")
         name = (config_of(self.folder).get("architectures") or ["AutoModel"])[0]
         return getattr(transformers, name, transformers.AutoModel).from_pretrained(str(self))
 
     @functools.cached_property
     def tokenizer(self) -> Any:
-        """The model's tokenizer in transformers."""
+        """Its tokenizer."""
         return library("transformers").AutoTokenizer.from_pretrained(str(self))
 
     def merge_and_unload(self) -> Any:
@@ -115,19 +115,19 @@ class Result(os.PathLike[str]):
 
     @property
     def global_step(self) -> int:
-        """The run's steps."""
+        """Steps trained."""
         record = self._record()
         return int(record.get("step", record.get("runStep", record["steps"])))
 
     @property
     def training_loss(self) -> float | None:
-        """The mean of the logged training losses. Not every step is logged."""
+        """The mean logged loss."""
         losses = [each["loss"] for each in self.state.log_history if "loss" in each]
         return sum(losses) / len(losses) if losses else None
 
     @property
     def metrics(self) -> dict[str, float]:
-        """Those of `train_loss`, `eval_loss`, `train_runtime` and `epoch` that are known."""
+        """`train_loss`, `eval_loss`, `train_runtime`, `epoch`."""
         record = self._record()
         loss = record.get("validationLoss")
         metrics = {
@@ -139,12 +139,12 @@ class Result(os.PathLike[str]):
         return {name: value for name, value in metrics.items() if value is not None}
 
     def evaluate(self) -> dict[str, float]:
-        """The `eval_loss` that the run has measured for this model."""
+        """The run's final `eval_loss`."""
         return {name: value for name, value in self.metrics.items() if name in ("eval_loss", "epoch")}
 
     @property
     def state(self) -> SimpleNamespace:
-        """The `global_step` and `log_history` of a TrainerState."""
+        """Has `log_history`."""
         file = self.folder / "metrics.jsonl"
         history: dict[tuple[str | None, int], dict[str, Any]] = {}
         for event in map(json.loads, file.read_bytes().splitlines() if file.exists() else ()):
@@ -174,7 +174,7 @@ class Result(os.PathLike[str]):
     def push_to_hub(
         self, repo_id: str | None = None, *, private: bool = True, token: str | None = None
     ) -> str:
-        """Upload the model's files and card, and return the URL."""
+        """Upload the model, and return the URL."""
         repo = self._given("hub_model_id", repo_id, "push_to_hub('OWNER/NAME')")
         words = ["export", str(self.folder), *option_words({"push": repo, "public": private is False})]
         process = Process(words, variables={"HF_TOKEN": token} if isinstance(token, str) else None)
@@ -182,7 +182,7 @@ class Result(os.PathLike[str]):
         return str(process.result()["url"])
 
     def predict(self, data: Any) -> list[dict[str, Any]]:
-        """Each text's, image's or row's `prediction`, with a classifier's `probabilities`."""
+        """Each input's `prediction`, with a classifier's `probabilities`."""
         return predictions_of(self.folder, data)
 
     def _given(self, name: str, value: PathName | None, example: str) -> PathName:

@@ -26,7 +26,7 @@ def train(
 
     :param settings: a run file's keys, or its path
     :param resume: an interrupted run's name or folder; `True` selects the last with these settings
-    :param options: the command's other options, such as `{"verbose": True}`
+    :param options: other command options, such as `{"verbose": True}`
     :param keys: run-file keys, flags or [training arguments](training-arguments.md), which
         override `settings`
     :raises HelioError: if the run does not finish

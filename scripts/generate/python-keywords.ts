@@ -4,6 +4,7 @@ import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
   type ForeignSetting,
+  UNUSED_PATTERN,
   UNUSED_SETTINGS,
 } from '../../src/config/training-arguments.ts';
 
@@ -22,13 +23,13 @@ function flagsOf(command: Command, [name, ...rest]: readonly string[]): readonly
 
 const rulesOf = (settings: readonly ForeignSetting[], unused: readonly string[] = []): object =>
   Object.fromEntries([
-    ...settings.map(({ name, key, python }) => [name, { key, ...python, combined: undefined }]),
+    ...settings.map(({ name, key, rule }) => [name, { key, ...rule, combined: undefined }]),
     ...unused.map((name) => [name, { unused: 'silent' }]),
   ]);
 
 /** JSON with each key's value on one line below `depth` levels. */
-function lines(value: object, depth: number, indent = ''): string {
-  if (depth === 0 || Array.isArray(value)) return JSON.stringify(value);
+function lines(value: object | string, depth: number, indent = ''): string {
+  if (depth === 0 || typeof value === 'string' || Array.isArray(value)) return JSON.stringify(value);
   const members = Object.entries(value).map(
     ([name, each]) => `${indent} ${JSON.stringify(name)}: ${lines(each, depth - 1, `${indent} `)}`,
   );
@@ -47,6 +48,7 @@ export function pythonKeywords(program: Command, runSchema: { readonly propertie
       serve: flagsOf(program, ['serve']),
       submit: flagsOf(program, ['runs', 'submit']),
     },
+    unused: UNUSED_PATTERN,
     rules: { ...Object.fromEntries(owners), other: rulesOf(CUSTOMARY_SETTINGS) },
   };
   return `${lines(table, 3)}\n`;

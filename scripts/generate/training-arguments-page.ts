@@ -3,8 +3,7 @@ import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
   type ForeignSetting,
-  type PythonRule,
-  UNUSED_SETTINGS,
+  type Rule,
 } from '../../src/config/training-arguments.ts';
 import { code, page, table, wrap } from './markdown.ts';
 
@@ -25,9 +24,10 @@ inner:
 stop: { epochs: 3 } # num_train_epochs=3
 \`\`\``;
 
-function inPython({ combined, isSame, unused, values }: PythonRule): string {
+function accepted({ approximate, combined, isSame, unused, values }: Rule): string {
   if (unused !== undefined) return 'Not used';
-  return combined ?? (isSame ? 'Yes' : values === undefined ? 'No' : valuesOf(Object.keys(values)));
+  const exact = combined ?? (isSame ? 'Yes' : values === undefined ? 'No' : valuesOf(Object.keys(values)));
+  return approximate === undefined ? exact : `${exact}; ${approximate.others} with a warning`;
 }
 
 function valuesOf(texts: readonly string[]): string {
@@ -38,11 +38,11 @@ function valuesOf(texts: readonly string[]): string {
 
 const settingsTable = (settings: readonly ForeignSetting[]): string =>
   table(
-    ['Setting', 'Run-file key', 'In Python', 'Notes on the key'],
-    settings.map(({ name, key, note = '', python = {} }) => [
+    ['Setting', 'Run-file key', 'Accepted', 'Notes on the key'],
+    settings.map(({ name, key, note = '', rule = {} }) => [
       code(name),
       key === undefined ? 'none' : code(key),
-      inPython(python),
+      accepted(rule),
       note,
     ]),
   );
@@ -59,7 +59,5 @@ export const trainingArgumentsPage = (): string =>
     ...Object.entries(FOREIGN_SETTINGS).flatMap(([owner, settings]) => [`## ${owner}`, settingsTable(settings)]),
     '## Other common names',
     settingsTable(CUSTOMARY_SETTINGS),
-    wrap(
-      `The Python functions also accept these, which have no effect: ${Object.values(UNUSED_SETTINGS).flat().map(code).join(', ')}.`,
-    ),
+    wrap('Most other settings of logging, saving, data loaders and speed, such as `torch_compile`, have no effect.'),
   ]);

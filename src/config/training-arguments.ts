@@ -6,15 +6,19 @@
  */
 import { foldKey } from '../formats/unknown-key.ts';
 
-/** What the Python functions do with a setting (python/src/heliotrope/program/keywords.py). Without a rule, they refuse it. */
-export interface PythonRule {
+type KeysByValue = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
+
+/** What the commands and the Python functions do with a setting. Without a rule, they refuse it. */
+export interface Rule {
   /** Any value is that of the key. */
   readonly isSame?: true;
   /** The accepted values, as text or else JSON, and the keys that each sets. */
-  readonly values?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
-  /** Further keys, unless the caller sets them. Null removes a key. */
+  readonly values?: KeysByValue;
+  /** Further values, accepted with a warning, by the first pattern that matches in full. `others` names them. */
+  readonly approximate?: { readonly patterns: KeysByValue; readonly others: string; readonly warning: string };
+  /** Further keys in Python, unless the caller sets them. Null removes a key. */
   readonly implies?: Readonly<Record<string, unknown>>;
-  /** It is translated together with other settings, or to no key. The text says how. */
+  /** Code translates it, together with other settings or to no key. The reference shows the text. */
   readonly combined?: string;
   /** It does not change the trained model. It is dropped, with a warning if the caller would miss its effect. */
   readonly unused?: 'warn' | 'silent';
@@ -25,8 +29,8 @@ export interface PythonRule {
   readonly filled?: readonly unknown[];
   /** TRL's classes turn it on by themselves. */
   readonly isOnInTrl?: true;
-  /** The class's default is far from Heliotrope's, which replaces it with a warning. */
-  readonly hasOtherDefault?: true;
+  /** A config object's default is not applied: it is Heliotrope's too, or depends on the data or hardware. */
+  readonly skipsDefault?: true;
 }
 
 export interface ForeignSetting {
@@ -35,22 +39,34 @@ export interface ForeignSetting {
   readonly key?: string;
   /** How the two differ, or what to do instead, in full sentences. */
   readonly note?: string;
-  readonly python?: PythonRule;
+  readonly rule?: Rule;
 }
 
 const SAME = { isSame: true } as const;
+const SAME_IF_SET = { ...SAME, skipsDefault: true } as const;
 const UNUSED = { unused: 'warn' } as const;
 const EPOCHS = { ...SAME, implies: { 'stop.steps': null, 'stop.totalSteps': null } } as const;
+const COMBINED = { combined: 'Yes' };
+const FLAG = { combined: 'Only as a flag' };
 const ADAMW = { 'inner.optimizer': 'adamw' };
 const CONSTANT = { 'inner.schedule': 'constant' };
-const flagFor = (key: string, value: unknown): PythonRule => ({ values: { true: { [key]: value }, false: {} } });
+const flagFor = (key: string, value: unknown): Rule => ({ values: { true: { [key]: value }, false: {} } });
 /** A setting that can have only the values that describe what Heliotrope does anyway. */
-const only = (why: string, instead: string, ...values: readonly string[]): PythonRule => ({
+const only = (why: string, instead: string, ...values: readonly string[]): Rule => ({
   values: Object.fromEntries(values.map((value) => [value, {}])),
   why,
   instead,
 });
-const TRACKERS = [[], ['tensorboard'], ['mlflow'], ['tensorboard', 'mlflow'], ['mlflow', 'tensorboard']];
+/** Values that match `pattern` are dropped with the rule's reason as a warning. */
+const orDropped = (pattern: string, rule: Rule): Rule => ({
+  ...rule,
+  approximate: { patterns: { [pattern]: {} }, others: 'others', warning: `It is not used. ${rule.why}` },
+});
+const BOTH = ['tensorboard', 'mlflow'];
+const TRACKERS = ['none', ...BOTH, [], ['tensorboard'], ['mlflow'], BOTH, BOTH.toReversed()].map((each) => [
+  typeof each === 'string' ? each : JSON.stringify(each),
+  { reportTo: each.length === 0 ? 'none' : each },
+]);
 const NEEDS_LOOP = 'It needs your own training loop (docs/guides/pytorch.md).';
 
 const MERGES = 'It counts merges, each of outer.innerSteps steps.';
@@ -63,38 +79,33 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       name: 'learning_rate',
       key: 'inner.learningRate',
       note: 'With plain LoRA, a rate of up to 0.001 also selects AdamW.',
-      python: { ...SAME, implies: ADAMW, hasOtherDefault: true },
+      rule: { ...SAME, implies: ADAMW },
     },
-    {
-      name: 'per_device_train_batch_size',
-      key: 'batchSize',
-      note: 'It is the batch of one island in one step.',
-      python: SAME,
-    },
+    { name: 'per_device_train_batch_size', key: 'batchSize', note: 'It is per island.', rule: SAME },
     {
       name: 'gradient_accumulation_steps',
       key: 'inner.microBatches',
       note: 'It divides the batch, so multiply batchSize by the same number.',
-      python: { ...SAME, combined: 'Multiplies the batch' },
+      rule: { ...SAME_IF_SET, combined: 'Multiplies the batch' },
     },
-    {
-      name: 'num_train_epochs',
-      key: 'stop.epochs',
-      note: 'It counts passes by all islands together.',
-      python: { ...EPOCHS, hasOtherDefault: true },
-    },
-    { name: 'max_steps', key: 'stop.steps', note: 'It counts the steps of each island.', python: SAME },
+    { name: 'num_train_epochs', key: 'stop.epochs', note: 'It counts passes by all islands.', rule: EPOCHS },
+    { name: 'max_steps', key: 'stop.steps', note: 'It counts the steps of each island.', rule: SAME },
     {
       name: 'optim',
       key: 'inner.optimizer',
       note: 'The values are adamw, muon and sgd.',
-      python: {
+      rule: {
         values: {
           adamw: ADAMW,
           adamw_torch: ADAMW,
           adamw_torch_fused: ADAMW,
           muon: { 'inner.optimizer': 'muon' },
           sgd: { 'inner.optimizer': 'sgd', 'inner.sgdMomentum': 0 },
+        },
+        approximate: {
+          patterns: { 'paged_adamw\\w+|adamw_(\\w+_)?(\\dbit|fused)': ADAMW },
+          others: '8-bit or paged AdamW',
+          warning: 'AdamW keeps its state in full precision.',
         },
         why: 'The optimizers are AdamW, Muon and SGD.',
         instead: "optim='adamw_torch'",
@@ -104,7 +115,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       name: 'lr_scheduler_type',
       key: 'inner.schedule',
       note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1 and inner.minLrRatio 0.',
-      python: {
+      rule: {
         values: {
           linear: { 'inner.schedule': 'wsd', 'inner.decayRatio': 1, 'inner.minLrRatio': 0 },
           cosine: { 'inner.schedule': 'cosine', 'inner.minLrRatio': 0 },
@@ -119,208 +130,199 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       name: 'lr_scheduler_kwargs',
       key: 'inner.minLrRatio',
       note: 'See also inner.decayRatio and inner.holdSteps.',
-      python: { why: 'The schedule has keys of its own.', instead: "inner={'minLrRatio': 0.1}" },
+      rule: { why: 'The schedule has keys of its own.', instead: "inner={'minLrRatio': 0.1}", skipsDefault: true },
     },
-    { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.', python: SAME },
-    { name: 'weight_decay', key: 'inner.weightDecay', python: SAME },
-    { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first of the two values.', python: { combined: 'Yes' } },
-    {
-      name: 'adam_beta2',
-      key: 'inner.betas',
-      note: 'It is the second of the two values.',
-      python: { combined: 'Yes' },
-    },
-    { name: 'adam_epsilon', key: 'inner.epsilon', python: SAME },
-    { name: 'max_grad_norm', key: 'inner.clipNorm', python: SAME },
-    { name: 'label_smoothing_factor', key: 'inner.labelSmoothing', python: SAME },
+    { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.', rule: SAME },
+    { name: 'weight_decay', key: 'inner.weightDecay', rule: SAME },
+    { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first value.', rule: COMBINED },
+    { name: 'adam_beta2', key: 'inner.betas', note: 'It is the second value.', rule: COMBINED },
+    { name: 'adam_epsilon', key: 'inner.epsilon', rule: SAME_IF_SET },
+    { name: 'max_grad_norm', key: 'inner.clipNorm', rule: SAME },
+    { name: 'label_smoothing_factor', key: 'inner.labelSmoothing', rule: SAME_IF_SET },
     {
       name: 'bf16',
       key: 'inner.precision',
       note: 'Set it to bfloat16.',
-      python: { ...flagFor('inner.precision', 'bfloat16'), isOnInTrl: true },
+      rule: { ...flagFor('inner.precision', 'bfloat16'), isOnInTrl: true, skipsDefault: true },
     },
-    { name: 'fp16', key: 'inner.precision', note: 'Set it to float16.', python: flagFor('inner.precision', 'float16') },
-    { name: 'gradient_checkpointing', key: 'inner.gradientCheckpointing', python: { ...SAME, isOnInTrl: true } },
-    { name: 'activation_checkpointing', key: 'inner.gradientCheckpointing', python: { ...SAME, isOnInTrl: true } },
-    { name: 'eval_steps', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
-    { name: 'eval_strategy', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
-    { name: 'save_steps', key: 'checkpoints.everyMerges', note: MERGES, python: UNUSED },
-    { name: 'save_strategy', key: 'checkpoints.everyMerges', note: MERGES, python: UNUSED },
-    { name: 'save_total_limit', key: 'checkpoints.keep', python: SAME },
-    { name: 'load_best_model_at_end', key: 'checkpoints.keepBest', python: SAME },
-    { name: 'run_name', key: 'name', python: SAME },
+    { name: 'fp16', key: 'inner.precision', note: 'Set it to float16.', rule: flagFor('inner.precision', 'float16') },
+    { name: 'gradient_checkpointing', key: 'inner.gradientCheckpointing', rule: { ...SAME_IF_SET, isOnInTrl: true } },
+    { name: 'activation_checkpointing', key: 'inner.gradientCheckpointing', rule: { ...SAME_IF_SET, isOnInTrl: true } },
+    { name: 'eval_steps', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
+    { name: 'eval_strategy', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
+    { name: 'save_steps', key: 'checkpoints.everyMerges', note: MERGES, rule: UNUSED },
+    { name: 'save_strategy', key: 'checkpoints.everyMerges', note: MERGES, rule: UNUSED },
+    { name: 'save_total_limit', key: 'checkpoints.keep', rule: SAME },
+    { name: 'load_best_model_at_end', key: 'checkpoints.keepBest', rule: SAME },
+    { name: 'run_name', key: 'name', rule: SAME },
     {
       name: 'output_dir',
       key: 'name',
       note: 'The run is saved in runs/NAME; --runs sets another parent folder.',
-      python: { combined: 'Receives a copy of the model', filled: ['trainer_output'] },
+      rule: { combined: 'Receives a copy of the model', filled: ['trainer_output'], skipsDefault: true },
     },
-    { name: 'seed', key: 'seed', python: SAME },
-    { name: 'data_seed', key: 'seed', python: SAME },
-    {
-      name: 'per_device_eval_batch_size',
-      note: 'To set the size of a validation, use evaluation.tokens.',
-      python: UNUSED,
-    },
+    { name: 'seed', key: 'seed', rule: SAME },
+    { name: 'data_seed', key: 'seed', rule: SAME },
+    { name: 'per_device_eval_batch_size', note: 'evaluation.tokens sets the validation size.', rule: UNUSED },
     {
       name: 'report_to',
       key: 'reportTo',
       note: 'The values are tensorboard, mlflow and none.',
-      python: {
-        values: Object.fromEntries(
-          ['none', 'tensorboard', 'mlflow', ...TRACKERS].map((each) => [
-            typeof each === 'string' ? each : JSON.stringify(each),
-            { reportTo: each.length === 0 ? 'none' : each },
-          ]),
-        ),
+      rule: {
+        values: Object.fromEntries(TRACKERS),
+        approximate: {
+          patterns: {
+            'all|.*"all".*|(?=.*"tensorboard").*"mlflow".*': { reportTo: BOTH },
+            '.*"tensorboard".*': { reportTo: ['tensorboard'] },
+            '.*"mlflow".*': { reportTo: ['mlflow'] },
+            '(?!true|false)\\D.*': { reportTo: 'none' },
+          },
+          others: 'others',
+          warning: 'Only TensorBoard and MLflow receive metrics.',
+        },
         filled: [[]],
+        skipsDefault: true,
         why: 'The trackers are TensorBoard and MLflow.',
         instead: "report_to='tensorboard'",
       },
     },
-    {
-      name: 'logging_steps',
-      note: 'Every merge is logged in metrics.jsonl, and to the trackers of reportTo.',
-      python: UNUSED,
-    },
+    { name: 'logging_steps', note: 'Every merge is logged in metrics.jsonl and to reportTo.', rule: UNUSED },
     {
       name: 'resume_from_checkpoint',
       note: 'Use `heliotrope train --resume NAME`.',
-      python: { combined: 'As `resume`' },
+      rule: { combined: '`True`; in Python, as `resume`' },
     },
     {
       name: 'push_to_hub',
       key: 'publish.hub.repo',
       note: 'It names the repository. See also `heliotrope export --push`.',
-      python: { combined: 'With `hub_model_id`' },
+      rule: { combined: 'With `hub_model_id`' },
     },
-    { name: 'hub_model_id', key: 'publish.hub.repo', python: { combined: 'Yes' } },
-    {
-      name: 'hub_private_repo',
-      key: 'publish.hub.public',
-      note: 'It has the opposite value.',
-      python: { combined: 'Yes' },
-    },
+    { name: 'hub_model_id', key: 'publish.hub.repo', rule: COMBINED },
+    { name: 'hub_private_repo', key: 'publish.hub.public', note: 'It has the opposite value.', rule: COMBINED },
     {
       name: 'hub_token',
       note: 'Log in with `hf auth login`, or set HF_TOKEN.',
-      python: { why: 'The token comes from `hf auth login` or HF_TOKEN.' },
+      rule: { why: 'The token comes from `hf auth login` or HF_TOKEN.' },
     },
     {
       name: 'metric_for_best_model',
       note: 'The best model has the lowest validation loss.',
-      python: only('The best model has the lowest loss.', "metric_for_best_model='loss'", 'loss', 'eval_loss'),
+      rule: only('The best model has the lowest loss.', "metric_for_best_model='loss'", 'loss', 'eval_loss'),
     },
     {
       name: 'greater_is_better',
       note: 'The best model has the lowest validation loss.',
-      python: only('The best model has the lowest loss.', 'greater_is_better=False', 'false'),
+      rule: only('The best model has the lowest loss.', 'greater_is_better=False', 'false'),
     },
-    { name: 'use_cpu', note: 'Use `--device cpu`.', python: { combined: 'Yes' } },
+    { name: 'use_cpu', note: 'Use `--device cpu`.', rule: COMBINED },
     {
       name: 'fsdp',
       note: 'An island shards a model that does not fit one GPU by itself (docs/guides/gpus.md#several-gpus).',
-      python: { why: 'An island shards a large model by itself.' },
+      rule: { why: 'An island shards a large model by itself.' },
     },
   ],
   'trl.SFTConfig': [
-    { name: 'max_length', key: 'sequenceLength', python: SAME },
+    { name: 'max_length', key: 'sequenceLength', rule: SAME },
     {
       name: 'packing',
-      note: 'Records stay whole, and padding is not computed. data.packing is different: it cuts records into windows.',
-      python: only('Records stay whole, and padding costs nothing.', 'packing=False', 'false'),
+      note: 'Records stay whole, unpadded. data.packing differs: it cuts records into windows.',
+      rule: orDropped('true', only('Records stay whole, so a step has fewer than in TRL.', 'packing=False', 'false')),
     },
-    { name: 'dataset_text_field', key: 'data.field', python: SAME },
-    { name: 'chat_template_path', key: 'tokenizer.chatTemplate', python: SAME },
+    { name: 'dataset_text_field', key: 'data.field', rule: SAME_IF_SET },
+    { name: 'chat_template_path', key: 'tokenizer.chatTemplate', rule: SAME },
     {
       name: 'completion_only_loss',
       note: 'Records with a prompt and a completion are trained on the completion.',
-      python: only('Prompts are never trained on.', 'completion_only_loss=True', 'true'),
+      rule: only('Prompts are never trained on.', 'completion_only_loss=True', 'true'),
     },
     {
       name: 'assistant_only_loss',
       note: "Conversations are trained on the assistant's turns.",
-      python: only("Only the assistant's turns are trained on.", 'assistant_only_loss=True', 'true'),
+      rule: only("Only the assistant's turns are trained on.", 'assistant_only_loss=True', 'true'),
     },
   ],
   'trl.DPOConfig': [
-    { name: 'beta', key: 'dpo.beta', python: SAME },
-    { name: 'max_length', key: 'sequenceLength', python: SAME },
+    { name: 'beta', key: 'dpo.beta', rule: SAME },
+    { name: 'max_length', key: 'sequenceLength', rule: SAME },
   ],
   'trl.GRPOConfig': [
-    { name: 'num_generations', key: 'rl.groupSize', python: SAME },
-    { name: 'max_completion_length', key: 'rl.maxTokens', python: SAME },
-    { name: 'temperature', key: 'rl.temperature', python: SAME },
-    { name: 'beta', key: 'rl.klWeight', python: SAME },
-    { name: 'epsilon', key: 'rl.clip', python: SAME },
+    { name: 'num_generations', key: 'rl.groupSize', rule: SAME },
+    { name: 'max_completion_length', key: 'rl.maxTokens', rule: SAME },
+    { name: 'temperature', key: 'rl.temperature', rule: SAME },
+    { name: 'beta', key: 'rl.klWeight', rule: SAME },
+    { name: 'epsilon', key: 'rl.clip', rule: SAME },
     { name: 'epsilon_high', key: 'rl.clip', note: 'It sets both bounds.' },
     { name: 'top_p', note: 'Completions are sampled from the full distribution.' },
     { name: 'top_k', note: 'Completions are sampled from the full distribution.' },
     { name: 'use_vllm', note: 'The islands that are not among rl.learners generate the completions.' },
   ],
   'trl.ModelConfig': [
-    { name: 'model_name_or_path', key: 'model.base', python: SAME },
-    { name: 'use_peft', key: 'model.lora', python: { values: { true: {}, false: { 'model.lora': null } } } },
-    { name: 'lora_r', key: 'model.lora.rank', python: SAME },
-    { name: 'lora_target_modules', key: 'model.lora.targets', python: SAME },
+    { name: 'model_name_or_path', key: 'model.base', rule: SAME },
+    { name: 'use_peft', key: 'model.lora', rule: { values: { true: {}, false: { 'model.lora': null } } } },
+    { name: 'lora_r', key: 'model.lora.rank', rule: SAME },
+    { name: 'lora_target_modules', key: 'model.lora.targets', rule: SAME },
     {
       name: 'load_in_4bit',
       key: 'model.quantization',
       note: 'Set it to nf4.',
-      python: flagFor('model.quantization', 'nf4'),
+      rule: flagFor('model.quantization', 'nf4'),
     },
     {
       name: 'load_in_8bit',
       key: 'model.quantization',
       note: 'Set it to int8.',
-      python: flagFor('model.quantization', 'int8'),
+      rule: flagFor('model.quantization', 'int8'),
     },
   ],
   'peft.LoraConfig': [
-    { name: 'r', key: 'model.lora.rank', python: SAME },
-    { name: 'lora_alpha', key: 'model.lora.alpha', python: { ...SAME, hasOtherDefault: true } },
-    { name: 'target_modules', key: 'model.lora.targets', python: SAME },
-    { name: 'modules_to_save', key: 'model.lora.modulesToSave', python: SAME },
+    { name: 'r', key: 'model.lora.rank', rule: SAME },
+    { name: 'lora_alpha', key: 'model.lora.alpha', rule: SAME },
+    { name: 'target_modules', key: 'model.lora.targets', rule: SAME },
+    { name: 'modules_to_save', key: 'model.lora.modulesToSave', rule: SAME },
     {
       name: 'lora_dropout',
       note: 'Adapters have no dropout of their own; inner.dropout applies to the model.',
-      python: only('Adapters have no dropout.', 'lora_dropout=0', '0', '0.0'),
+      rule: orDropped('0\\.\\d+', only('Adapters have no dropout.', 'lora_dropout=0', '0', '0.0')),
     },
     {
       name: 'use_rslora',
       note: 'For the same scale, multiply model.lora.alpha by the square root of the rank.',
-      python: only('For the same scale, multiply lora_alpha by the square root of r.', 'use_rslora=False', 'false'),
+      rule: {
+        ...only('For the same scale, multiply lora_alpha by the square root of r.', 'use_rslora=False', 'false'),
+        combined: '`False`; in Python also `True`, with `r`',
+      },
     },
-    { name: 'use_dora', note: OWN_LOOP, python: only(NEEDS_LOOP, 'use_dora=False', 'false') },
-    { name: 'bias', note: 'Biases stay frozen.', python: only('Biases stay frozen.', "bias='none'", 'none') },
-    { name: 'trainable_token_indices', key: 'model.lora.trainableTokens', python: SAME },
+    { name: 'use_dora', note: OWN_LOOP, rule: only(NEEDS_LOOP, 'use_dora=False', 'false') },
+    { name: 'bias', note: 'Biases stay frozen.', rule: only('Biases stay frozen.', "bias='none'", 'none') },
+    { name: 'trainable_token_indices', key: 'model.lora.trainableTokens', rule: SAME },
     {
       name: 'peft_type',
       note: 'Only LoRA is supported.',
-      python: { ...only('Only LoRA is supported.', 'peft_config=LoraConfig()', 'LORA'), filled: ['LORA'] },
+      rule: { ...only('Only LoRA is supported.', 'peft_config=LoraConfig()', 'LORA'), filled: ['LORA'] },
     },
     {
       name: 'task_type',
       note: 'The task follows from the model and the data.',
-      python: only('The task follows from the model and the data.', 'task_type=None', 'CAUSAL_LM', 'SEQ_CLS'),
+      rule: only('The task follows from the model and the data.', 'task_type=None', 'CAUSAL_LM', 'SEQ_CLS'),
     },
   ],
 };
 
 /** Names from training scripts, other tools and earlier versions of these libraries. */
 export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
-  { name: 'lr', key: 'inner.learningRate', python: SAME },
-  { name: 'batch_size', key: 'batchSize', python: SAME },
-  { name: 'epochs', key: 'stop.epochs', python: EPOCHS },
-  { name: 'num_epochs', key: 'stop.epochs', python: EPOCHS },
-  { name: 'max_seq_length', key: 'sequenceLength', python: SAME },
-  { name: 'seq_len', key: 'sequenceLength', python: SAME },
-  { name: 'block_size', key: 'sequenceLength', python: SAME },
+  { name: 'lr', key: 'inner.learningRate', rule: SAME },
+  { name: 'batch_size', key: 'batchSize', rule: SAME },
+  { name: 'epochs', key: 'stop.epochs', rule: EPOCHS },
+  { name: 'num_epochs', key: 'stop.epochs', rule: EPOCHS },
+  { name: 'max_seq_length', key: 'sequenceLength', rule: SAME },
+  { name: 'seq_len', key: 'sequenceLength', rule: SAME },
+  { name: 'block_size', key: 'sequenceLength', rule: SAME },
   {
     name: 'warmup_ratio',
     key: 'inner.warmupSteps',
     note: 'Multiply the ratio by stop.steps.',
-    python: {
+    rule: {
       combined: 'With `max_steps`',
       values: { '0': { 'inner.warmupSteps': 0 }, '0.0': { 'inner.warmupSteps': 0 } },
       why: 'It is not a fraction.',
@@ -331,24 +333,28 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     name: 'logging_dir',
     key: 'reportTo',
     note: 'With tensorboard, event files go to runs/NAME/tensorboard, or under TENSORBOARD_LOGGING_DIR.',
-    python: UNUSED,
+    rule: UNUSED,
   },
-  { name: 'base_model', key: 'model.base', python: SAME },
+  { name: 'base_model', key: 'model.base', rule: SAME },
   {
     name: 'dataset_name',
     key: 'data.paths',
     note: 'Write a Hub data set as hf://datasets/OWNER/NAME.',
-    python: { why: 'A Hub data set is named by its address.', instead: "data='hf://datasets/OWNER/NAME'" },
+    rule: { ...FLAG, why: 'A Hub data set is named by its address.', instead: "data='hf://datasets/OWNER/NAME'" },
   },
   ...['dataset_config', 'dataset_train_split'].map((name) => ({
     name,
     note: 'The commands add it to the address of dataset_name.',
-    python: { why: 'It is part of the address.', instead: "data='hf://datasets/OWNER/NAME?config=en&split=train'" },
+    rule: {
+      ...FLAG,
+      why: 'It is part of the address.',
+      instead: "data='hf://datasets/OWNER/NAME?config=en&split=train'",
+    },
   })),
   ...['dtype', 'torch_dtype'].map((name) => ({
     name,
     key: 'inner.precision',
-    python: {
+    rule: {
       values: {
         auto: {},
         float32: {},
@@ -359,44 +365,40 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
       instead: `${name}='auto'`,
     },
   })),
-  { name: 'lora_modules_to_save', key: 'model.lora.modulesToSave', python: SAME },
-  { name: 'evaluation_strategy', key: 'evaluation.everyMerges', note: MERGES, python: UNUSED },
+  { name: 'lora_modules_to_save', key: 'model.lora.modulesToSave', rule: SAME },
+  { name: 'evaluation_strategy', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
   ...['attn_implementation', 'overwrite_output_dir', 'save_only_model', 'tf32', 'trust_remote_code'].map((name) => ({
     name,
-    python: UNUSED,
+    rule: UNUSED,
   })),
-  { name: 'train_dataset', key: 'data', python: SAME },
-  { name: 'eval_dataset', key: 'data.validation', python: SAME },
-  { name: 'validation_file', key: 'data.validation', python: SAME },
-  { name: 'val_set_size', key: 'data.validationFraction', python: SAME },
+  { name: 'train_dataset', key: 'data', rule: SAME },
+  { name: 'eval_dataset', key: 'data.validation', rule: SAME },
+  { name: 'validation_file', key: 'data.validation', rule: SAME },
+  { name: 'val_set_size', key: 'data.validationFraction', rule: SAME },
   {
     name: 'processing_class',
-    note: "The model's own tokenizer or image processor is used.",
-    python: { why: "The model's own is used." },
+    note: "By default, the model's own is used.",
+    rule: { combined: 'Only in Python', why: 'It is not a tokenizer or processor.' },
   },
   {
     name: 'formatting_func',
     note: 'Format the records beforehand.',
-    python: {
-      why: 'Functions cannot be passed on.',
-      instead:
-        "train_dataset=dataset.map(lambda row: {'text': formatting_func(row)}, remove_columns=dataset.column_names)",
-    },
+    rule: { combined: 'Only in Python', why: 'It is not a function.' },
   },
   {
     name: 'compute_metrics',
     note: 'The summary has the metrics of the task.',
-    python: { why: 'result.summary has the metrics of the task, and result.predict gives predictions.' },
+    rule: { why: 'result.summary has the metrics of the task, and result.predict gives predictions.' },
   },
-  { name: 'callbacks', note: OWN_LOOP, python: { why: NEEDS_LOOP } },
-  { name: 'data_collator', note: OWN_LOOP, python: { why: NEEDS_LOOP } },
-  { name: 'num_hidden_layers', key: 'model.layers', python: SAME },
-  { name: 'num_attention_heads', key: 'model.heads', python: SAME },
-  { name: 'num_key_value_heads', key: 'model.keyValueHeads', python: SAME },
-  { name: 'tie_word_embeddings', key: 'model.tieEmbeddings', python: SAME },
+  { name: 'callbacks', note: OWN_LOOP, rule: { combined: '`EarlyStoppingCallback`, in Python', why: NEEDS_LOOP } },
+  { name: 'data_collator', note: OWN_LOOP, rule: { why: NEEDS_LOOP } },
+  { name: 'num_hidden_layers', key: 'model.layers', rule: SAME },
+  { name: 'num_attention_heads', key: 'model.heads', rule: SAME },
+  { name: 'num_key_value_heads', key: 'model.keyValueHeads', rule: SAME },
+  { name: 'tie_word_embeddings', key: 'model.tieEmbeddings', rule: SAME },
 ];
 
-/** Settings of logging, data loaders and bookkeeping, which the Python functions accept and drop. */
+/** Settings of logging, data loaders and bookkeeping, which the Python functions drop without a warning. */
 export const UNUSED_SETTINGS: Readonly<Record<string, readonly string[]>> = {
   'transformers.TrainingArguments': [
     ...['accelerator_config', 'disable_tqdm', 'do_eval', 'do_train', 'fsdp_config', 'local_rank', 'log_level'],
@@ -412,6 +414,16 @@ export const UNUSED_SETTINGS: Readonly<Record<string, readonly string[]>> = {
   'trl.SFTConfig': ['dataset_num_proc', 'pad_to_multiple_of'],
   'peft.LoraConfig': ['base_model_name_or_path', 'inference_mode', 'peft_version'],
 };
+
+/** The names without a rule that affect only logging, saving, evaluation, workers or speed. They count as `UNUSED`. */
+export const UNUSED_PATTERN = [
+  '(logging|log_level|log_on|dataloader|ddp|torch_compile|trackio|precompute_ref)_\\w+|\\w+_full_eval',
+  'eval_(delay|on_start|do_concat_batches|use_gather_object|packing)|torch_(compile|empty_cache_steps)',
+  'save_(on_each_node|safetensors)|include_(for_metrics|num_input_tokens_seen)|hub_(strategy|always_push)',
+  'use_liger_kernel|liger_kernel_config|use_cache|auto_find_batch_size|project|debug|do_predict|pad_token',
+  'prediction_loss_only|batch_eval_metrics|enable_jit_checkpoint|padding_free|packing_strategy|shuffle_dataset',
+  'skip_memory_metrics|full_determinism|group_by_length|length_column_name|activation_offloading|label_names',
+].join('|');
 
 const ALL_SETTINGS = [...Object.values(FOREIGN_SETTINGS).flat(), ...CUSTOMARY_SETTINGS];
 const MAX_EXPLAINED = 5;

@@ -107,6 +107,11 @@ it.each([
     'chats.yaml --per_device_train_batch_size 2 --gradient_accumulation_steps 4 --max_steps 25 --warmup_ratio 0.1 --bf16 --no_gradient_checkpointing seed=3',
     'data: chats.jsonl, batchSize: 8, seed: 3, stop: {steps: 25}, inner: {microBatches: 4, warmupSteps: 3, precision: bfloat16, gradientCheckpointing: false}',
   ],
+  ['chats.yaml --packing --lora_dropout 0.05 --torch_compile --report_to wandb', 'data: chats.jsonl, reportTo: none'],
+  [
+    'chats.yaml --optim paged_adamw_8bit --report_to wandb mlflow',
+    'data: chats.jsonl, inner: {optimizer: adamw}, reportTo: [mlflow]',
+  ],
 ])("TRL's `%s` has the keys of the equivalent run file", (line, expected) => {
   let document: unknown;
   withRunFlags(new Command('train').exitOverride())
@@ -192,7 +197,8 @@ it.each([
   ['train chats.yaml --max_steps=0', '--steps 0: stop.steps is 0'],
   ['train chats.yaml --per_device_train_batch_size 0', '--batch-size 0: batchSize is 0'],
   ['train chats.yaml --weight-decay much', '--weight-decay: inner.weightDecay is "much"'],
-  ['train chats.yaml --packing --no_such 1', 'Use --packing False.\n      - --no_such: There is no such setting'],
+  ['train chats.yaml --use_dora --no_such 1', 'Use --use_dora False.\n      - --no_such: There is no such setting'],
+  ['train chats.yaml --lora_dropout 5 --report_to', 'Use --lora_dropout 0.\n      - --report_to: The trackers'],
   ['train chats.yaml --lr 1 --learning_rate 2', 'also sets inner.learningRate'],
   ['serve --config sft.yaml --lora_r many', '--lora_r: model.lora.rank is "many"'],
   ['submit sft.yaml --warmup_ratio 0.1', 'use --warmup_steps 10'],

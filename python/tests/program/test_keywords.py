@@ -64,7 +64,7 @@ def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
     args = trl.SFTConfig(
         use_cpu=True, eval_on_start=True, packing=True, optim="paged_adamw_8bit", warmup_steps=0.1
     )
-    with pytest.warns(UserWarning, match="not used|only TensorBoard"):
+    with pytest.warns(UserWarning, match="not used|Only TensorBoard|full precision"):
         keys = keys_of(
             args=args,
             data=[{"text": "a"}] * 80,
@@ -73,6 +73,7 @@ def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
             method="dpo",
             callbacks=[transformers.EarlyStoppingCallback(4)],
         )
+    assert (keys["reportTo"], keys["inner.optimizer"]) == ("none", "adamw")
     assert (keys["stop.patience"], keys["dpo"], keys["inner.warmupSteps"]) == (
         4,
         {},
@@ -231,9 +232,7 @@ RULES = [(name, rule) for rules in _table()["rules"].values() for name, rule in 
 
 
 def test_every_remedy_is_python_that_is_accepted() -> None:
-    datasets = pytest.importorskip("datasets")
-    scope = {"keys_of": keys_of, "LoraConfig": peft.LoraConfig, "formatting_func": str}
-    scope["dataset"] = datasets.Dataset.from_dict({"a": [1]})
+    scope = {"keys_of": keys_of, "LoraConfig": peft.LoraConfig}
     for name, rule in RULES:
         if "instead" in rule:
             (problem,) = problems_of(**{name: object()})

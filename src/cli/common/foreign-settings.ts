@@ -6,6 +6,7 @@ import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
   type ForeignSetting,
+  UNUSED_PATTERN,
   UNUSED_SETTINGS,
 } from '../../config/training-arguments.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -38,16 +39,13 @@ export interface Translation {
 }
 
 const { 'trl.GRPOConfig': GRPO = [], ...OTHERS } = FOREIGN_SETTINGS;
-const SUPERVISED: readonly ForeignSetting[] = [
-  ...Object.values(OTHERS).flat(),
-  ...CUSTOMARY_SETTINGS,
-  ...Object.values(UNUSED_SETTINGS).flatMap((names) =>
-    names.map((name) => ({ name, python: { unused: 'silent' } as const })),
-  ),
-];
+const SUPERVISED: readonly ForeignSetting[] = [...Object.values(OTHERS).flat(), ...CUSTOMARY_SETTINGS];
+const UNUSED_NAMES = [UNUSED_PATTERN, ...Object.values(UNUSED_SETTINGS).flat()].join('|');
+const matches = (pattern: string, text: string): boolean => new RegExp(`^(?:${pattern})$`).test(text);
 
 export const foreignSetting = (name: string, isRl = true): ForeignSetting | undefined =>
-  (isRl ? [...GRPO, ...SUPERVISED] : SUPERVISED).find((each) => each.name === name);
+  (isRl ? [...GRPO, ...SUPERVISED] : SUPERVISED).find((each) => each.name === name) ??
+  (matches(UNUSED_NAMES, name) ? { name, rule: { unused: 'warn' } } : undefined);
 
 /** The run-file keys that have an option of their own, which also adapts the keys around them. */
 const OPTIONS: Readonly<Record<string, string>> = {
@@ -145,11 +143,14 @@ class Translator {
     const unused: string[] = [];
     for (const setting of this.#given.values()) {
       const row = foreignSetting(setting.name, isRl);
-      const { key, python: rule = {} } = row ?? {};
+      const { key, rule = {} } = row ?? {};
       const text = typeof setting.value === 'string' ? setting.value : JSON.stringify(setting.value);
+      const exact = Object.entries(rule.values ?? {}).find(([value]) => value === text);
+      const found = exact ?? Object.entries(rule.approximate?.patterns ?? {}).find(([each]) => matches(each, text));
+      if (found !== exact) this.#notices.push(`${setting.flag} ${text}: ${rule.approximate!.warning}`);
       if (rule.unused !== undefined) unused.push(setting.name);
-      else if (rule.values !== undefined && Object.hasOwn(rule.values, text))
-        for (const [each, value] of Object.entries(rule.values[text]!)) this.#set(setting, each, value);
+      else if (found !== undefined)
+        for (const [each, value] of Object.entries(found[1])) this.#set(setting, each, value);
       else if (rule.isSame) this.#set(setting, key!, LIST_KEYS.includes(key!) ? listOf(setting.value) : setting.value);
       else if (row !== undefined) this.#refuse(setting, refusalOf(row));
       else if (foreignSetting(setting.name)) this.#refuse(setting, 'It needs an `rl` section (docs/guides/rl.md).');
@@ -239,7 +240,7 @@ function listOf(value: unknown): unknown {
 }
 
 /** The reason and a remedy. The value is not shown, because it may be a secret. */
-function refusalOf({ key, note, python: { why, instead = '' } = {} }: ForeignSetting): string {
+function refusalOf({ key, note, rule: { why, instead = '' } = {} }: ForeignSetting): string {
   const [, name, value] = /^(\w+)='?([\w.]+)'?$/.exec(instead) ?? [];
   if (name !== undefined) return `${why} Use --${name} ${value}.`;
   return `${note ?? why ?? 'It has no equivalent.'} ${key === undefined ? 'Remove it.' : `Use --set ${key}=VALUE.`}`;

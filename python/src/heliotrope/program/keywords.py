@@ -1,7 +1,7 @@
 """Sorts the keyword arguments of `train`, `serve` and `submit` into run-file keys and flags.
 
 The names of transformers, TRL and PEFT are translated by keywords.json, which `npm run generate` writes from
-src/config/training-arguments.ts. `PythonRule` there defines the fields of a rule.
+src/config/training-arguments.ts. `Rule` there defines the fields of a rule.
 """
 
 from __future__ import annotations
@@ -33,21 +33,6 @@ _CONFIGS = {"args": "TrainingArguments", "peft_config": "LoraConfig"}
 _GRPO = "trl.GRPOConfig"
 # The defaults of transformers, for settings that are combined with another.
 _BATCH, _BETAS = 8, (0.9, 0.999)
-# Defaults of config objects that are Heliotrope's too, or that TRL applies only to some data or hardware.
-_INERT_DEFAULTS = re.compile(
-    r"adam_epsilon|label_smoothing_factor|dataset_text_field|report_to|bf16|\w+_checkpointing|gradient_acc\w+"
-    r"|output_dir|lr_scheduler_kwargs"
-)
-# Settings without a rule that affect only logging, saving, evaluation, workers or speed.
-_UNUSED = re.compile(
-    r"(logging|log_level|log_on|dataloader|ddp|torch_compile|trackio|precompute_ref)_\w+|\w+_full_eval"
-    r"|eval_(delay|on_start|do_concat_batches|use_gather_object|packing)|torch_(compile|empty_cache_steps)"
-    r"|save_(only_model|on_each_node|safetensors)|include_(for_metrics|num_input_tokens_seen)"
-    r"|tf32|use_liger_kernel|liger_kernel_config|use_cache|auto_find_batch_size|project|debug|do_predict"
-    r"|prediction_loss_only|batch_eval_metrics|enable_jit_checkpoint|hub_strategy|hub_always_push|padding_free"
-    r"|skip_memory_metrics|full_determinism|group_by_length|length_column_name|activation_offloading|pad_token"
-    r"|overwrite_output_dir|evaluation_strategy|packing_strategy|shuffle_dataset|trust_remote_code|label_names"
-)
 _LOADING_OPTIONS = {"dtype", "torch_dtype", "attn_implementation", "device_map", "use_cache"}
 _METHODS: Mapping[str, Mapping[str, Any]] = {
     "sft": {},
@@ -156,7 +141,7 @@ class _Translation:
             self._own[name] = value
         elif name in _CONFIGS:
             self._take_config(name, value)
-        elif name in self._rules or _UNUSED.fullmatch(name) or name == "model_init_kwargs":
+        elif name in self._rules or self._rule_of(name) or name == "model_init_kwargs":
             self._direct[name] = _plain(value)
         elif name.replace("_", "-") in UNSUPPORTED_OPTIONS:
             if value:
@@ -197,7 +182,7 @@ class _Translation:
             value = _plain(getattr(config, field.name))
             if not _is_default(config, field, rule):
                 self._configured[field.name] = value
-            elif "key" in rule and "unused" not in rule and not _INERT_DEFAULTS.fullmatch(field.name):
+            elif "key" in rule and "unused" not in rule and "skipsDefault" not in rule:
                 self._defaults[field.name] = value
 
     def finish(self) -> Keywords:
@@ -210,7 +195,7 @@ class _Translation:
             if value is not None
         }
         self._fit_model(given, own)
-        self._approximate(given, own)
+        self._take_python_only(given, own)
         self._combine(given, own)
         self._format(given)
         unused = [name for name in given if self._rule_of(name).get("unused") == "warn"]
@@ -237,7 +222,7 @@ class _Translation:
         return self._result
 
     def _rule_of(self, name: str) -> Rule:
-        return self._rules.get(name, {"unused": "warn"} if _UNUSED.fullmatch(name) else {})
+        return self._rules.get(name, {"unused": "warn"} if re.fullmatch(_table()["unused"], name) else {})
 
     def _defaults_beside(self, chosen: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
         """The defaults of config objects, without those whose key the caller has set under any name."""
@@ -303,28 +288,12 @@ class _Translation:
         ):
             given["use_peft"] = False
 
-    def _approximate(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
-        """Replaces or removes the values that the table would refuse, but that need not stop a script."""
-
-        def drop(name: str, reason: str) -> None:
-            self._notices.append(f"{name}={given.pop(name)!r} is not used: {reason}.")
-
-        if isinstance(given.get("lora_dropout"), float) and given["lora_dropout"]:
-            drop("lora_dropout", "adapters have no dropout")
-        if given.get("packing") is True:
-            drop("packing", "records stay whole, so a step has fewer of them than in TRL")
-        if re.fullmatch(r"paged_adamw\w+|adamw_(\w+_)?(\dbit|fused)", str(given.get("optim"))):
-            if given["optim"] not in self._rules["optim"]["values"]:
-                drop("optim", "AdamW keeps its state in full precision")
-            given["optim"] = "adamw_torch"
-        trackers = given.get("report_to")
-        trackers = [trackers] if isinstance(trackers, str) else trackers
-        if isinstance(trackers, list) and set(trackers) - {"none", "tensorboard", "mlflow"}:
-            self._notices.append(f"report_to={trackers!r}: only TensorBoard and MLflow receive metrics.")
-            given["report_to"] = [each for each in ("tensorboard", "mlflow") if {each, "all"} & set(trackers)]
+    def _take_python_only(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
+        """Translates the settings that the commands refuse. What remains in `given` is refused here too."""
         options = given.get("model_init_kwargs")
         if isinstance(options, Mapping) and options.keys() <= _LOADING_OPTIONS:
-            drop("model_init_kwargs", "each island chooses how to load the model")
+            del given["model_init_kwargs"]
+            self._notices.append("model_init_kwargs is not used: each island chooses how to load the model.")
         if given.get("use_rslora") is True and isinstance(rank := given.get("lora_r", given.get("r")), int):
             given |= {"use_rslora": False, "lora_alpha": given.get("lora_alpha", 8) * math.sqrt(rank)}
         if isinstance(callbacks := given.get("callbacks"), list | tuple):
@@ -431,6 +400,10 @@ class _Translation:
             return {}
         if text in rule.get("values", {}):
             return dict(rule["values"][text])
+        for pattern, keys in rule.get("approximate", {}).get("patterns", {}).items():
+            if re.fullmatch(pattern, text):
+                self._notices.append(f"{name}={value!r}: {rule['approximate']['warning']}")
+                return dict(keys)
         if rule.get("isSame"):
             if rule["key"] == "model.lora.targets":
                 value = [value] if isinstance(value, str) and value.isidentifier() else value

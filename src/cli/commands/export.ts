@@ -16,6 +16,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { hintAtUnknown } from '../common/unknown-command.ts';
 
 interface ExportCommandOptions extends ExportOptions {
   readonly push?: string;
@@ -23,7 +24,7 @@ interface ExportCommandOptions extends ExportOptions {
 }
 
 export function registerExport({ command, finish, context }: Registrar): void {
-  command(
+  const exporting = command(
     'export <run>',
     'export a trained model for transformers, PEFT, ONNX or llama.cpp',
     '  heliotrope export quickstart --format gguf --type q8_0\n  heliotrope export quickstart --format onnx --out model.onnx\n  heliotrope export my-adapter --format peft --out ./adapter\n  heliotrope export quickstart --push OWNER/NAME',
@@ -38,6 +39,9 @@ export function registerExport({ command, finish, context }: Registrar): void {
     .option('--push <owner/name>', 'also upload the model and its card to this Hugging Face Hub repository')
     .option('--public', 'with --push: make a new repository public; default: private')
     .action(async (run: string, options: ExportCommandOptions) => finish(await exportModel(run, options, context())));
+  hintAtUnknown(exporting, 'unknownOption', (flag) =>
+    /^--(q|outtype)/.test(flag) ? `Use: --format gguf --type ${GGUF_TYPES.join('|')}` : undefined,
+  );
 }
 
 export async function exportModel(

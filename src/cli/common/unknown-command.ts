@@ -22,16 +22,16 @@ export function hintAtUnknown(
 }
 
 /** Words that other tools have as commands, or that are subcommands here, and the command for each. */
-const GUESSED_COMMANDS = new Map(
-  Object.entries({
+const GUESSED_COMMANDS = new Map([
+  ['rm', 'Delete the folder runs/RUN. On a running host, use: heliotrope runs remove RUN'] as const,
+  ...Object.entries({
     'runs compare RUN RUN': ['compare', 'diff'],
-    'runs remove RUN (on a host; otherwise delete the folder runs/RUN)': ['rm'],
     'chat OWNER/NAME': ['pull'],
     'export RUN --push OWNER/NAME': ['push'],
     'train --model MODEL --data FILE': ['create', 'dpo'],
     'sample RUN --prompt TEXT': ['generate'],
   }).flatMap(([command, words]) => words.map((word) => [word, `Use: heliotrope ${command}`] as const)),
-);
+]);
 
 export const hintAtGuessedCommands = (program: Command): Command =>
   hintAtUnknown(program, 'unknownCommand', (word) => GUESSED_COMMANDS.get(word));

@@ -106,7 +106,7 @@ describe("a run on the host's table", () => {
     );
     expect(await evalText('one', { data })).toMatch(/77 examples\n +majority baseline.*AUC.*precision.*confusion/s);
 
-    await expect(evalText('one', { data, compare: true })).rejects.toThrow(/not a table or image model from a fed/);
+    await expect(evalText('one', { data, compare: true })).rejects.toThrow(/not an mlp or cnn from a fed/);
     await expect(evalText('one', { compare: true })).rejects.toThrow(/--compare takes --data/);
   });
 });

@@ -2,7 +2,7 @@
 import type { Scaling } from '../examples.ts';
 import { type Filter, type Plane, resample } from './pixels.ts';
 
-/** Python derives this from the checkpoint's image processor (`builtin/tasks/image_transform.py`). */
+/** Python derives this from the checkpoint's image processor (`engine/image_transform.py`). */
 export interface ImageTransform {
   /** The length of the shorter side, or the height and width. */
   readonly resize: number | readonly [number, number];

@@ -1,6 +1,6 @@
 /**
  * A pretrained model of `transformers` with a head that classifies or scores texts or images. Only the PyTorch engine
- * computes it (`builtin/tasks/`). This side knows its tensors, under the names of the model's `state_dict()`.
+ * computes it (`builtin/models/task_model.py`). This side knows its tensors, under the names of the model's `state_dict()`.
  */
 import type { PredictionTask } from '../../data/examples.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -1,4 +1,4 @@
-/** Asks `transformers` for the tensors and the image processor of a classifier (`builtin/tasks/describe.py`). */
+/** Asks `transformers` for the tensors and the image processor of a classifier (`engine/describe_classifier.py`). */
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import { z } from 'zod';

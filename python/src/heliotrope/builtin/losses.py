@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+
 import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
@@ -97,3 +99,17 @@ def _propagate(gradient: Tensor, x: Tensor, head: Embedding, table: Tensor | Non
         else:
             accumulated += gradient.T @ x
     return gradient @ table
+
+
+def _multi_label_loss(outputs: Tensor, targets: Tensor, weights: Tensor, smoothing: float) -> Tensor:
+    smoothed = targets.lerp(torch.full_like(targets, 0.5), smoothing)
+    losses = F.binary_cross_entropy_with_logits(outputs.float(), smoothed, reduction="none")
+    return (losses.mean(1) * weights).sum()
+
+
+# By `model.task`. Each returns the weighted sum over rows.
+TASK_LOSSES: Mapping[str, Callable[[Tensor, Tensor, Tensor, float], Tensor]] = {
+    "classification": loss_of,
+    "regression": loss_of,
+    "multi-label": _multi_label_loss,
+}

@@ -28,9 +28,9 @@ from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dense, kinds_of
 from heliotrope.builtin.models.nf4 import has_nf4
 from heliotrope.builtin.models.safe_config import size_of
+from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.builtin.models.weights import frozen_bytes, streamable_weights
 from heliotrope.builtin.plan import Activations, Workload
-from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.errors import HelioError
 
 # Share of the host's memory that offloaded checkpoints may ask for. Pinned sizes round up to a power of two.

@@ -12,17 +12,17 @@ from torch import Tensor, nn
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
-from heliotrope.builtin.losses import chunked_cross_entropy, loss_of
+from heliotrope.builtin.losses import TASK_LOSSES, chunked_cross_entropy, loss_of
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dropout
 from heliotrope.builtin.models.prefix_tree import LENGTH_STEP
 from heliotrope.builtin.models.router_loss import with_batch_router_loss
+from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.builtin.offloading import Offloading
 from heliotrope.builtin.plan import Activations, Plan, gathers_between_gpus
 from heliotrope.builtin.prefix_sharing import Pack, PrefixSharing, pass_cost, tree_hidden
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.sharding.casts import recasting_weights
-from heliotrope.builtin.tasks.task_model import TaskModel
 
 
 class Passes:
@@ -53,7 +53,7 @@ class Passes:
             if isinstance(model, LanguageModel) and (records or sharded or model.chunks_logits)
             else None
         )
-        self._loss = model.loss if isinstance(model, TaskModel) else loss_of
+        self._loss = TASK_LOSSES[model.objective] if isinstance(model, TaskModel) else loss_of
         self._compiled_model: nn.Module | None = None
         self.offloading = Offloading(device)
         # Called with the rows of each micro-batch, once its gradient has been added.

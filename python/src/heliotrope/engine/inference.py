@@ -20,9 +20,9 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import LanguageModel
+from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
-from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.engine.channel import Channel, Header
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.remote_file import RemoteFile
@@ -143,7 +143,8 @@ class InferenceEngine:
     def _on_predict(self, request: Header, payload: bytearray) -> Reply:
         """A classifier's float32 outputs for rows of `shape`."""
         rows = torch.frombuffer(payload, dtype=torch.float32).view(request["shape"])
-        return {}, self._model.predict(rows.to(self._device)).numpy().tobytes()
+        with devices.tf32(False):
+            return {}, self._model.predict(rows.to(self._device)).numpy().tobytes()
 
     def _on_score(self, request: Header, payload: bytearray) -> Reply:
         """The float64 log-likelihood of each row of the tokens [rows, length]."""

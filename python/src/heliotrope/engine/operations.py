@@ -17,7 +17,7 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.base_storage import base_storage
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
-from heliotrope.builtin.tasks.task_model import TaskModel
+from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.engine import policy
 from heliotrope.engine.channel import Header
 from heliotrope.engine.host_buffers import HostBuffers, bytes_of
@@ -138,7 +138,8 @@ class Engine:
     def _on_predict(self, request: Header, payload: bytearray) -> Reply:
         model = self._learner.model
         assert isinstance(model, TaskModel)
-        return {}, bytes_of(model.predict(self._floats(payload).view(request["shape"])))
+        with devices.tf32(False):
+            return {}, bytes_of(model.predict(self._floats(payload).view(request["shape"])))
 
     def _on_score(self, request: Header, payload: bytearray) -> Reply:
         return {}, policy.score(self._learner, request, self._floats(payload)).cpu().numpy().tobytes()

@@ -93,7 +93,7 @@ def _check(request: Header) -> None:
 
 @_importing()
 def _describe(request: Header) -> Header:
-    from heliotrope.builtin.tasks.describe import describe
+    from heliotrope.engine.describe_classifier import describe
 
     return describe(request)
 

@@ -16,9 +16,9 @@ from heliotrope.builtin.models.mistral import read_mistral
 from heliotrope.builtin.models.mlp import Mlp
 from heliotrope.builtin.models.qwen2 import read_qwen2
 from heliotrope.builtin.models.qwen3 import read_qwen3
+from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.type_check import checked_model
-from heliotrope.builtin.tasks.task_model import TaskModel
 from heliotrope.errors import HelioError
 
 # Llama-style families, by `model_type` in config.json.

@@ -15,12 +15,11 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
-from heliotrope.builtin import devices
 from heliotrope.builtin.models.layers import Dense, Dropout, ParameterKind, drop
 from heliotrope.builtin.models.libraries import load_library
 from heliotrope.builtin.models.replaced_layers import replace_layers
 from heliotrope.builtin.models.safe_config import cannot_build, safe_config
-from heliotrope.builtin.tasks.task import LOSSES, TASKS, Task
+from heliotrope.builtin.models.task import TASKS, Task
 from heliotrope.errors import HelioError
 
 _PREDICTED_ROWS = 16
@@ -36,7 +35,7 @@ class TaskModel(nn.Module):
     def __init__(self, model: Mapping[str, Any]) -> None:
         super().__init__()
         self.task = TASKS[model["classifier"]["input"]]
-        self.loss = LOSSES[model["task"]]
+        self.objective: str = model["task"]
         built = library_model(self.task, model["config"], len(model["classifier"]["labels"]))
         self.settings = built.config
         # A bound method is not registered as a submodule.
@@ -82,8 +81,7 @@ class TaskModel(nn.Module):
         """The float32 outputs on the CPU. Texts of similar length share a pass."""
         lengths = self.task.lengths(rows) if self.task.lengths else torch.zeros(len(rows))
         order = lengths.argsort(stable=True)
-        with devices.tf32(False):
-            outputs = torch.cat([self(rows[part]) for part in order.split(_PREDICTED_ROWS)])
+        outputs = torch.cat([self(rows[part]) for part in order.split(_PREDICTED_ROWS)])
         return outputs[order.argsort()].float().cpu()
 
     def _run_output(self, forward: Callable[[Tensor], Tensor], x: Tensor) -> Tensor:

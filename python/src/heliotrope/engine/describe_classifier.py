@@ -13,9 +13,9 @@ from torch.utils.flop_counter import FlopCounterMode
 from heliotrope.builtin.models.layers import Dense, kinds_of
 from heliotrope.builtin.models.libraries import load_library
 from heliotrope.builtin.models.safe_config import size_of
-from heliotrope.builtin.tasks.image_transform import image_transform
-from heliotrope.builtin.tasks.task import TASKS
-from heliotrope.builtin.tasks.task_model import TaskModel, library_model
+from heliotrope.builtin.models.task import TASKS
+from heliotrope.builtin.models.task_model import TaskModel, library_model
+from heliotrope.engine.image_transform import image_transform
 
 # Norms and activation functions keep about half as much as the inputs and outputs of the linear layers.
 _SAVED_PER_PRODUCT = 1.5

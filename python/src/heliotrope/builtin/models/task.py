@@ -1,4 +1,4 @@
-"""What differs between tasks: the model class of `transformers`, its inputs, and its loss.
+"""What differs between tasks: the model class of `transformers`, and its inputs. `losses.py` has the losses.
 
 Node encodes each example as a row of float32 numbers (`src/data/labeled/`), and computes the metrics.
 """
@@ -10,12 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
-
-from heliotrope.builtin.losses import loss_of
-
-Loss = Callable[[Tensor, Tensor, Tensor, float], Tensor]
 
 
 @dataclass(frozen=True)
@@ -63,18 +58,4 @@ TASKS: Mapping[str, Task] = {
         "MODEL_FOR_IMAGE_CLASSIFICATION_MAPPING_NAMES",
         _image_arguments,
     ),
-}
-
-
-def _multi_label_loss(outputs: Tensor, targets: Tensor, weights: Tensor, smoothing: float) -> Tensor:
-    smoothed = targets.lerp(torch.full_like(targets, 0.5), smoothing)
-    losses = F.binary_cross_entropy_with_logits(outputs.float(), smoothed, reduction="none")
-    return (losses.mean(1) * weights).sum()
-
-
-# By `model.task`. Each returns the weighted sum over rows.
-LOSSES: Mapping[str, Loss] = {
-    "classification": loss_of,
-    "regression": loss_of,
-    "multi-label": _multi_label_loss,
 }

@@ -1,1 +1,0 @@
-"""Pretrained models with a task head. `task.py` lists the tasks, and `task_model.py` trains any of them."""

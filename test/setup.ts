@@ -5,12 +5,16 @@ import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import threads from 'node:worker_threads';
-import { afterAll, beforeAll, vi } from 'vitest';
+import { afterAll, beforeAll, expect, vi } from 'vitest';
+import { chargeTo } from '../scripts/test/cpu-time.ts';
 import './bundled-entries.ts';
 import './canned-samples.ts';
 import { endCommands } from './e2e/processes.ts';
 import './equal-bytes.ts';
 import './reuse-flags.ts';
+
+// These hooks run in reverse order, so the file's time includes its cleanup.
+afterAll(chargeTo(path.relative(path.dirname(import.meta.dirname), expect.getState().testPath!)));
 
 // Each file gets a default state folder of its own. No test may write to the privacy ledger of the person who runs it,
 // or spend the budget of another test that uses the same data.

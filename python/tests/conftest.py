@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.cpu_time import charged_to
 from tests.forks import FORKED_PYTHON
 
 
@@ -23,6 +24,12 @@ def pytest_collection() -> Iterator[None]:
 def pytest_unconfigure() -> None:
     """Triton reports frozen objects as leaks."""
     gc.unfreeze()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cpu_time(request: pytest.FixtureRequest) -> Iterator[None]:
+    with charged_to(f"python/{request.node.nodeid}"):
+        yield
 
 
 @pytest.fixture

@@ -56,6 +56,7 @@ export function parseRequest(words: readonly string[]): Request {
   const vitestOptions = rest.filter((word, at) => !isFilter(word, at));
   if (records && (vitestOptions.length > 0 || suite === 'soak' || suite === 'real'))
     throw new Error('--record measures whole files of the two tiers. Give it only paths.');
+  if (records && prefetches) throw new Error('--record would count the installers of --prefetch. Give only one.');
   const filters = rest.filter(isFilter);
   if (prefetches && (suite !== 'fast' || filters.length > 0))
     throw new Error('--prefetch is an option of `npm test` without paths. Other selections install what they need.');

@@ -12,13 +12,14 @@
  * --soak         all seeds and variants, models above 2 GiB, and the chaos run
  * --real         tests against third-party programs that take long to install
  * PATH           only the test files, of either tier, whose paths contain it
- * --record       writes the files' durations to durations.json
+ * --record       writes the files' durations and CPU times to durations.json and cpu-seconds.json
  * --prefetch     installs the programs of the integration tier while the fast tier's tests run
  */
 import { existsSync } from 'node:fs';
 import { BUNDLED_CLI } from '../build/bundle.mjs';
 import { PYTHON } from '../install/python.mjs';
-import { readDurations, updated, writeDurations } from './durations.ts';
+import { CpuMeter } from './cpu-time.ts';
+import { readDurations, record, sharedBy } from './durations.ts';
 import { ALL_PROGRAMS, INTEGRATION_PROGRAMS, installPrograms, prefetchPrograms } from './programs.ts';
 import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
 import { References, repositoryFiles } from './references.ts';
@@ -135,6 +136,7 @@ delete process.env.PYTHONDONTWRITEBYTECODE;
 const missing = await installPrograms(programs);
 // Outside CI, the tests that need a missing program are skipped.
 if (IS_CI) results.push(...missing.map(() => FAILED));
+const meter = request.records ? new CpuMeter() : undefined;
 await buildAndCheck();
 process.env.TEST_CLI = BUNDLED_CLI;
 if (programs.includes('pytorch')) shareForkServer();
@@ -145,10 +147,13 @@ await Promise.all([runVitest(), request.prefetches ? prefetchPrograms() : runPyt
 
 // An option such as `-t NAME` skips tests on purpose.
 const { text, isOk } = summarize(results, IS_CI && vitestOptions.length === 0);
-if (request.records) {
-  const measured = new Map(results.flatMap(({ seconds = [] }) => seconds));
-  writeDurations(updated(repository.durations, measured, testFiles(repository.files)));
-  process.stdout.write(`\nDurations recorded in scripts/test/durations.json: ${measured.size}\n`);
+if (meter !== undefined) {
+  const durations = new Map(results.flatMap(({ seconds = [] }) => seconds));
+  const { byFile, sharedSeconds } = meter.stop();
+  const cpuSeconds = new Map([...durations.keys()].map((file) => [file, byFile.get(file) ?? 0]));
+  if (isWholeSuite && shard === undefined) cpuSeconds.set(sharedBy(suite), sharedSeconds);
+  record(durations, cpuSeconds, testFiles(repository.files));
+  process.stdout.write(`\nFiles recorded in durations.json and cpu-seconds.json of scripts/test/: ${durations.size}\n`);
 }
 process.stdout.write(note + text);
 process.exitCode = isOk ? 0 : 1;

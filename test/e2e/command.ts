@@ -98,7 +98,7 @@ export interface WarmCommand extends Omit<Running, 'child'> {
 }
 
 /** Variables that differ between test files, and that each command reads anew. */
-const PER_COMMAND = /^(HELIOTROPE_HOME|XDG_STATE_HOME|VITEST_.*)$/;
+const PER_COMMAND = /^(HELIOTROPE_HOME|XDG_STATE_HOME|TEST_FILE|VITEST_.*)$/;
 
 function takeServer(command: string, cwd: string, env: NodeJS.ProcessEnv): Server {
   const all = Object.entries({ ...process.env, ...env });

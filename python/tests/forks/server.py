@@ -66,6 +66,13 @@ class Request:
     files: dict[int, int]
 
 
+@dataclass(frozen=True)
+class Fork:
+    pid: int
+    link: Path
+    environment: dict[str, str]
+
+
 def preload() -> None:
     # More threads would only contend. The check through NVML leaves CUDA uninitialized, as a fork needs it.
     os.environ.update(OMP_NUM_THREADS="1", OMP_WAIT_POLICY="PASSIVE", PYTORCH_NVML_BASED_CUDA_CHECK="1")
@@ -93,8 +100,7 @@ def receive(client: socket.socket) -> Request:
 
 def serve(listener: socket.socket, folder: Path, owner_pid: int) -> Request:
     """Returns only in a fork."""
-    # The link and the process id of each client's fork.
-    forks: dict[socket.socket, tuple[Path, int]] = {}
+    forks: dict[socket.socket, Fork] = {}
     woken, wake = socket.socketpair()
     wake.setblocking(False)
     is_loaded = False
@@ -126,12 +132,12 @@ def serve(listener: socket.socket, folder: Path, owner_pid: int) -> Request:
                     return request
                 for copy in request.files.values():
                     os.close(copy)
-                forks[client] = link, pid
+                forks[client] = Fork(pid, link, request.environment)
             else:
-                os.kill(forks[ready][1], signal_from(ready))
+                os.kill(forks[ready].pid, signal_from(ready))
         report_ended(forks)
-    for _, pid in forks.values():
-        os.kill(pid, signal.SIGKILL)
+    for fork in forks.values():
+        os.kill(fork.pid, signal.SIGKILL)
     shutil.rmtree(folder, ignore_errors=True)
     os._exit(0)
 
@@ -143,12 +149,19 @@ def signal_from(client: socket.socket) -> int:
     return signal.SIGKILL
 
 
-def report_ended(forks: dict[socket.socket, tuple[Path, int]]) -> None:
-    for client, (link, pid) in list(forks.items()):
-        ended, status = os.waitpid(pid, os.WNOHANG)
+def log_cpu_time(environment: dict[str, str], seconds: float) -> None:
+    """Charges a fork to the test file that asked for it. See `scripts/test/cpu-time.ts`."""
+    with contextlib.suppress(KeyError, OSError), open(environment["TEST_CPU_LOG"], "a") as log:
+        log.write(f"{environment['TEST_FILE']}\t{seconds}\n")
+
+
+def report_ended(forks: dict[socket.socket, Fork]) -> None:
+    for client, fork in list(forks.items()):
+        ended, status, usage = os.wait4(fork.pid, os.WNOHANG)
         if ended:
             del forks[client]
-            link.unlink(missing_ok=True)
+            fork.link.unlink(missing_ok=True)
+            log_cpu_time(fork.environment, usage.ru_utime + usage.ru_stime)
             with client, contextlib.suppress(OSError):
                 client.sendall(str(os.waitstatus_to_exitcode(status)).encode())
 

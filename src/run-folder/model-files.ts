@@ -9,7 +9,9 @@ const COMPANION_FILES: readonly RegExp[] = [
 ];
 const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
+export const isWeightFile = (name: string): boolean => WEIGHTS.test(name);
+
 export const isModelCompanionFile = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
 
 /** @param name a file name in a folder with the Hugging Face layout */
-export const isModelFile = (name: string): boolean => WEIGHTS.test(name) || isModelCompanionFile(name);
+export const isModelFile = (name: string): boolean => isWeightFile(name) || isModelCompanionFile(name);

@@ -1,9 +1,10 @@
 /** `export --push` through the real @huggingface/hub client, against a mock of the Hub. */
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest';
+import { copyExternal, writeModel } from '../../src/artifacts/model/export-model.ts';
 import { pushModel } from '../../src/artifacts/model/push-model.ts';
 import { exportModel } from '../../src/cli/commands/export.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
@@ -71,6 +72,42 @@ it('uploads the model and its card to a new private repository, and nothing else
   expect(card).toContain('from_pretrained("ada/tiny")');
   expect(card).toContain('`diary.txt`');
   expect(card).not.toContain(scratch);
+});
+
+function folderWith(files: Readonly<Record<string, string>>): string {
+  const made = mkdtempSync(path.join(scratch, 'out-'));
+  for (const [name, text] of Object.entries(files)) writeFileSync(path.join(made, name), text);
+  return made;
+}
+
+const SAVERS = {
+  converted: (run: string, out: string) =>
+    writeModel(run, { format: 'transformers', type: 'f16', out }, scratch, () => {}),
+  copied: copyExternal,
+};
+
+it.each(Object.entries(SAVERS))('a %s model leaves no file of an earlier one that a loader prefers', (_, save) => {
+  const earlier = [
+    ...['adapter_config.json', 'adapter_model.safetensors', 'chat_template.jinja'],
+    ...['model.safetensors.index.json', 'model-00001-of-00002.safetensors'],
+  ];
+  const names = [...earlier, 'modeling_own.py', 'notes.txt'];
+  const out = save(folder, folderWith(Object.fromEntries(names.map((name) => [name, '{}']))));
+  expect(names.filter((name) => existsSync(path.join(out, name)))).toEqual(['modeling_own.py', 'notes.txt']);
+});
+
+it.each(Object.entries(SAVERS))('a %s model overwrites no run, base or unrelated configuration', (_, save) => {
+  const run = folderWith({});
+  cpSync(folder, run, { recursive: true });
+  const base = folderWith({ 'config.json': '{"model_type":"llama"}', 'model.safetensors': 'kept' });
+  mkdirSync(path.join(run, 'adapter'));
+  writeFileSync(path.join(run, 'adapter/adapter_config.json'), JSON.stringify({ base_model_name_or_path: base }));
+  expect(() => save(run, base)).toThrow("the base of the run's adapter");
+  expect(readFileSync(path.join(base, 'model.safetensors'), 'utf8')).toBe('kept');
+  expect(() => save(run, folderWith({ 'run.id': '0123abcd' }))).toThrow('the model of another run');
+  expect(() => save(run, folderWith({ 'config.json': '{"port":80}' }))).toThrow("a config.json that is not a model's");
+  // An earlier export, and a project's folder with its run file.
+  for (const out of [save(run, folderWith({})), folderWith({ 'run.yaml': '' })]) expect(save(run, out)).toBe(out);
 });
 
 it('announces the whole size of a file above 4 GiB', async () => {

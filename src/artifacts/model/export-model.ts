@@ -36,6 +36,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
+import { removeEarlierAdapter, removeEarlierFiles, requireReplaceable } from './export-folder.ts';
 import { exportedTokenizer, withChatUse, writeTokenizerBeside } from './export-tokenizer.ts';
 
 export type ExportFormat = 'transformers' | 'onnx' | 'gguf' | 'peft';
@@ -50,9 +51,12 @@ export interface ExportOptions {
 export function copyExternal(folder: string, out: string | undefined): string {
   requireWeights(folder);
   const place = path.resolve(out ?? path.join(folder, 'transformers'));
+  requireReplaceable(folder, place);
   makeFolder(place);
-  for (const name of readdirSync(folder).filter(isModelFile))
-    copyFileSync(path.join(folder, name), path.join(place, name));
+  const names = readdirSync(folder).filter(isModelFile);
+  for (const name of names) copyFileSync(path.join(folder, name), path.join(place, name));
+  // Other runs may have saved only some tensors, which need the model that is already there.
+  if (names.includes('config.json') && !names.includes(ADAPTER_CONFIG)) removeEarlierFiles(place, names);
   return place;
 }
 
@@ -149,9 +153,11 @@ function writeTransformers(
   notify: (notice: string) => void,
 ): string {
   const folder = path.resolve(out ?? path.join(trained.folder, 'transformers'));
+  requireReplaceable(trained.folder, folder);
   requireDiskSpace('the export', totalBytes(savedTensors(trained)) - savedWeightBytes(folder), folder, OTHER_DISK);
   saveWeights(folder, trained, tokenIdsOf(trained.tokenizer));
   saveTokenizer(folder, trained.model, trained);
+  if (removeEarlierAdapter(trained.folder, folder)) notify(`the model replaces the adapter that was in ${folder}`);
   if (needsPyTorch(trained.model))
     notify(`for a GGUF file, run in a clone of llama.cpp: ${conversionCommand(folder, 'bf16')}`);
   return folder;

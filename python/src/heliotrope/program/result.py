@@ -19,7 +19,7 @@ from heliotrope.program.progress import Progress
 
 Format = Literal["transformers", "peft", "gguf", "onnx"]
 
-_ADAPTER_FILES = ("adapter_config.json", "adapter_model.safetensors")
+_ADAPTER_CONFIG = "adapter_config.json"
 # What to do in place of the members of a Trainer or a model.
 _INSTEAD = {
     "generate": "Call result.model.generate.",
@@ -65,20 +65,16 @@ class Result(os.PathLike[str]):
         out = Path(self._given("output_dir", output_dir, "save_model('my-model')")).expanduser()
         if out.resolve() == self.folder.resolve():
             return self.folder
-        has_adapter = (self.folder / "adapter" / _ADAPTER_FILES[0]).exists()
+        has_adapter = (self.folder / "adapter" / _ADAPTER_CONFIG).exists()
         reason = self._why_merged(out) if has_adapter and not merge else None
         if has_adapter and not merge and reason is None:
             out = self.export("peft", out)
-            base = _json_of(out / _ADAPTER_FILES[0])["base_model_name_or_path"]
+            base = _json_of(out / _ADAPTER_CONFIG)["base_model_name_or_path"]
             Progress().say(
                 f"{out} has the LoRA adapter for {base}. For whole weights: save_model(merge=True)"
             )
             return out
         out = self.export("transformers", out)
-        # transformers would apply the adapter of an earlier save on top of these weights.
-        if not (self.folder / _ADAPTER_FILES[0]).exists():
-            for name in _ADAPTER_FILES:
-                (out / name).unlink(missing_ok=True)
         Progress().say(
             f"{out} has the whole model{f', not the adapter, because {reason}' if reason else ''}."
         )
@@ -86,7 +82,7 @@ class Result(os.PathLike[str]):
 
     def _why_merged(self, out: Path) -> str | None:
         """Why the adapter in `out` would not load as the trained model."""
-        adapter, config = _json_of(self.folder / "adapter" / _ADAPTER_FILES[0]), config_of(self.folder)
+        adapter, config = _json_of(self.folder / "adapter" / _ADAPTER_CONFIG), config_of(self.folder)
         if (self._record().get("adapterMerge") or {}).get("into") == "dequantized":
             return "the adapter suits only the rounded base that it was trained on"
         if _json_of(self.folder / "preparation.json").get("kind") == "classifier":

@@ -14,8 +14,10 @@ export function settingsOf(yaml: string): ReadonlyMap<string, string> {
   const path: { indent: number; name: string }[] = [];
   const itemCounts = new Map<string, number>();
   const dotted = (): string => path.map((part) => part.name).join('.');
+  let valueIndent = Number.POSITIVE_INFINITY;
   for (const line of yaml.split('\n')) {
-    const found = /^(\s*)(- )?([\w-]+):(?:\s+(.*))?$/.exec(line);
+    // A line of a longer text, such as a prompt, may look like a setting.
+    const found = line.search(/\S/) > valueIndent ? null : /^(\s*)(- )?([\w-]+):(?:\s+(.*))?$/.exec(line);
     if (found === null) {
       // A list item or a continuation line belongs to the preceding setting.
       const name = dotted();
@@ -31,6 +33,7 @@ export function settingsOf(yaml: string): ReadonlyMap<string, string> {
       path.push({ indent: space.length, name: String(index) });
     }
     path.push({ indent: space.length + dash.length, name });
+    valueIndent = value === '' ? Number.POSITIVE_INFINITY : space.length + dash.length;
     if (value !== '') settings.set(dotted(), withoutRoundingError(value));
   }
   return settings;

@@ -109,6 +109,14 @@ describe('a comparison of two runs', () => {
   });
 });
 
+it('the lines of a prompt are not settings', () => {
+  const file = 'sample:\n  prompt: |-\n    Question: Why?\n    Answer:\n  tokens: 40\n';
+  expect(Object.fromEntries(settingsOf(file))).toEqual({
+    'sample.prompt': '|- Question: Why? Answer:',
+    'sample.tokens': '40',
+  });
+});
+
 it('the items of a list are compared one by one, and a URL is not a key', () => {
   const file =
     'data:\n  sources:\n    - paths:\n        - hf://a\n      weight: 1\n    - paths:\n        - hf://b\n      weight: 1\n';

@@ -54,4 +54,12 @@ describe('a run file that names only a folder', () => {
     expect(jobOf('data: pets', text)).toMatchObject({ data: { paths: ['pets'] }, model: { architecture: 'llama' } });
     expect(jobOf('{ data: pets, model: { architecture: cnn } }', text)).toMatchObject(ON_IMAGES);
   });
+
+  it.each([
+    ['README.md', { images: 'pets' }],
+    ['story.md', { paths: ['pets'] }],
+  ])('with a base and many images, reads a folder that has %s as %j', (name, data) => {
+    const more = { ...classesIn('pets/more'), [`pets/${name}`]: 'Once upon a time' };
+    expect(jobOf('{ data: pets, model: owner/name }', more)).toMatchObject({ data });
+  });
 });

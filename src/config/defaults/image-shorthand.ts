@@ -3,8 +3,8 @@ import { isFolder, listImages } from '../../data/images/listing.ts';
 import { Tally } from '../../data/images/tally.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
 
-/** A pretrained model's folder of images may have a few text files, such as a README and a license. */
-const MAX_NOTES = 3;
+/** Text files that describe a set of images. Any other text is a corpus, whose images are its illustrations. */
+const NOTE = /^(readme|licen[cs]e|copying|notice|citation|classes|labels)\b/i;
 const MIN_IMAGES_PER_NOTE = 20;
 
 /**
@@ -17,9 +17,9 @@ export function withImageShorthand(file: unknown, base: string): unknown {
   const { data, model } = (file ?? {}) as { data?: unknown; model?: { architecture?: unknown; base?: unknown } | null };
   if (typeof data !== 'string' || !isFolder(path.resolve(base, data))) return file;
   const readsImages = model?.architecture === 'cnn' || model?.architecture === 'mlp';
-  const texts = readsImages ? 0 : filesOf(data, base, 'may be none').length;
+  const texts = readsImages ? [] : filesOf(data, base, 'may be none');
   const hasBase = typeof model === 'string' || model?.base !== undefined;
-  if (texts > (hasBase ? MAX_NOTES : 0)) return file;
+  if (!texts.every((text) => hasBase && NOTE.test(path.basename(text)))) return file;
   const images = listImages(path.resolve(base, data), new Tally()).length;
-  return images > MIN_IMAGES_PER_NOTE * texts ? { ...(file as object), data: { images: data } } : file;
+  return images > MIN_IMAGES_PER_NOTE * texts.length ? { ...(file as object), data: { images: data } } : file;
 }

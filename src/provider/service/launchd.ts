@@ -6,7 +6,7 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { writeFileAtomic } from '../../util/files.ts';
-import { shellCommand } from '../../util/platform/shell.ts';
+import { shellCommand, shellWord } from '../../util/platform/shell.ts';
 import {
   commandFile,
   escapeXml,
@@ -62,11 +62,13 @@ function propertyList(label: string, definition: SupervisedCommand & { readonly 
 }
 
 export function launchdService(definition: ServiceDefinition): Service {
-  const { folder, home } = definition;
+  const { folder, home, user } = definition;
   const agent = path.posix.join(home, 'Library/LaunchAgents', `${AGENT}.plist`);
   const prepared = path.posix.join(folder, `${DAEMON}.plist`);
   const daemon = `/Library/LaunchDaemons/${DAEMON}.plist`;
   const copy = shellCommand(['install', '-o', 'root', '-g', 'wheel', '-m', '644', prepared, daemon], 'darwin');
+  // The daemon waits for whichever job runs the island or the page now. Either job may be absent.
+  const handOver = `for job in ${AGENT} ${SESSION_JOB}; do launchctl bootout gui/$(id -u ${shellWord(user, 'darwin')})/$job 2>/dev/null || :; done`;
   return {
     files: [
       commandFile(definition, path.posix),
@@ -79,7 +81,7 @@ export function launchdService(definition: ServiceDefinition): Service {
     disable: [],
     boot: {
       check: ['test', '-e', daemon],
-      enable: ['sh', '-c', `${copy} && launchctl bootstrap system ${daemon}`],
+      enable: ['sh', '-c', `${copy} && launchctl bootstrap system ${daemon} && ${handOver}`],
       disable: ['sh', '-c', `launchctl bootout system/${DAEMON}; rm ${daemon}`],
     },
     logs: shellCommand(['tail', '-f', path.posix.join(folder, SUPERVISOR_FILES.log)], 'darwin'),

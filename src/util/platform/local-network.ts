@@ -6,7 +6,7 @@
  */
 export function localNetworkRemedy(error: unknown, platform: NodeJS.Platform = process.platform): string | undefined {
   if (platform !== 'darwin' || !isHostUnreachable(error)) return undefined;
-  return 'If it is on and in your local network, macOS may be blocking access. Allow node in System Settings > Privacy & Security > Local Network, or install the service to start at boot and restart this Mac.';
+  return 'If it is on and in your local network, macOS may be blocking access. Allow node in System Settings > Privacy & Security > Local Network, or install the service to start at boot.';
 }
 
 /** Node reports a name with several addresses as an AggregateError, and libraries wrap errors in their own. */

@@ -1,4 +1,5 @@
 /** Installation on each system, with stubs in place of its service manager. */
+import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, userInfo } from 'node:os';
 import path from 'node:path';
@@ -90,6 +91,17 @@ it('macOS: loads the agent, prints the command for the daemon, and changes the l
   removeService(folder, warn);
   expect(warnings.slice(1)).toEqual([expect.stringContaining("sudo sh -c 'launchctl bootout system/")]);
   expect(existsSync(path.join(root, 'Library/LaunchAgents/org.heliotrope.home.plist'))).toBe(false);
+});
+
+it.each([
+  ['', 0, ['org.heliotrope.home', 'org.heliotrope.page']],
+  ['exit 5', 5, []],
+])('macOS: the daemon replaces the jobs of the login session only once it has started (%s)', (end, status, jobs) => {
+  Object.defineProperty(process, 'platform', { value: 'darwin' });
+  stub({ install: '', id: 'echo 501', launchctl: `[ $1 = bootout ] && exit 3\n${end || 'exit 0'}` });
+  const [, ...script] = serviceOf('home', 'site.yaml', folder, 'link').boot!.enable;
+  expect(spawnSync('/bin/sh', script).status).toBe(status);
+  expect(takeCalls().match(/(?<=launchctl bootout gui\/501\/).*/g) ?? []).toEqual(jobs);
 });
 
 it.each([

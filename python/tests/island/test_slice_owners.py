@@ -226,6 +226,25 @@ def test_a_download_that_failed_keeps_its_slices_but_is_never_used(bucket: Bucke
 
 
 @pytest.mark.parametrize("status", [400, 403])
+def test_a_download_reconnects_for_new_urls_when_they_expire(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch, status: int
+) -> None:
+    # The test would time out in a wait before another attempt at the same URL.
+    monkeypatch.setattr(slice_requests, "_RETRY_WAITS_S", (1e6,))
+
+    async def download() -> None:
+        island, bucket.faults = Island("int4", f"http://127.0.0.1:{bucket.server_port}"), {3: status}
+        await island.begin()
+        for _ in range(4):
+            assert not await island.receive(download_of(), JOINED)
+        with pytest.raises(HelioError, match=f"HTTP {status}") as refused:
+            await island.receive(download_of(), JOINED)
+        assert "credentials for the bucket" in refused.value.remedy
+
+    asyncio.run(asyncio.wait_for(download(), 60))
+
+
+@pytest.mark.parametrize("status", [400, 403])
 def test_an_upload_asks_for_new_urls_when_they_expire(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
     monkeypatch.setattr(slice_requests, "_RETRY_WAITS_S", (0.0,))
     kinds: list[str] = []

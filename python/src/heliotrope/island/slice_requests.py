@@ -20,8 +20,11 @@ T = TypeVar("T")
 
 # Waits before each further attempt at a slice. After the last, the island reconnects.
 _RETRY_WAITS_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
-# Client errors that a new URL, a cancellation or time can resolve.
-_RETRIED = (400, 403, 408, 410, 429)
+# Client errors that a cancellation or time can resolve.
+_RETRIED = (408, 410, 429)
+# S3 answers 403 once a URL has expired, and 400 once the temporary credentials that signed it have. An upload
+# asks for new URLs. A download gets them only by reconnecting.
+EXPIRED = (400, 403)
 # Consecutive transfers that may fail although the coordinator answers, as when a firewall blocks the bucket.
 _MAX_FAILED_TRANSFERS = 5
 # Those after which the island returns to frames, if the slices go through the host's own port. A proxy may
@@ -30,7 +33,11 @@ _MAX_FAILED_AT_HOST = 2
 
 
 class TransferError(Exception):
-    """A slice could not be transferred."""
+    """A slice could not be transferred. `status` is that of the last response, or 0."""
+
+    def __init__(self, why: str, status: int = 0) -> None:
+        super().__init__(why)
+        self.status = status
 
 
 class SliceRequests:
@@ -39,6 +46,7 @@ class SliceRequests:
         self._connection = connection
         self._owners = owners
         self._method = method
+        self._retried = _RETRIED + (EXPIRED if method == "put" else ())
         # Twice the connections, so that an owner has its next request before the last one is answered.
         window = 2 * connections_per_rank(len(owners.partition.owners()))
         self._windows: dict[int, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(window))
@@ -75,8 +83,8 @@ class SliceRequests:
                 if not isinstance(result, RequestFailure):
                     return result
                 failure, wait_s = result, next(waits_s, None)
-                if wait_s is None or (400 <= failure.status < 500 and failure.status not in _RETRIED):
-                    raise TransferError(f"{location.origin}: {failure.why}")
+                if wait_s is None or (400 <= failure.status < 500 and failure.status not in self._retried):
+                    raise TransferError(f"{location.origin}: {failure.why}", failure.status)
                 await asyncio.sleep(wait_s * random.uniform(0.75, 1.25))
         return None
 
@@ -88,11 +96,13 @@ class SliceRequests:
         what = f"slices cannot be {'uploaded to' if self._method == 'put' else 'downloaded from'} {error}"
         self._failed_transfers += 1
         if self._failed_transfers >= _MAX_FAILED_TRANSFERS:
-            raise HelioError(
-                "HELIO-4002",
-                f"The coordinator answers, but {what}.",
-                "Every rank must reach that address. Check firewalls and HTTPS_PROXY on all nodes.",
+            remedy = (
+                "Even new URLs are refused. Ask the host's operator to check its clock, and its credentials "
+                "for the bucket. If you use a proxy, check that too."
+                if error.status in EXPIRED
+                else "Every rank must reach that address. Check firewalls and HTTPS_PROXY on all nodes."
             )
+            raise HelioError("HELIO-4002", f"The coordinator answers, but {what}.", remedy)
         if self._is_at_host and self._failed_transfers >= _MAX_FAILED_AT_HOST:
             self._connection.passes_slices = False
             return f"{what}; from now on, this island exchanges whole fragments over its WebSocket"

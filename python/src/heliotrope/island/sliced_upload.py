@@ -12,14 +12,12 @@ from heliotrope.connection.slice_client import RequestFailure
 from heliotrope.island.owners import Owners
 from heliotrope.island.partition import Slice
 from heliotrope.island.slice_owner import Encoded
-from heliotrope.island.slice_requests import SliceRequests, TransferError, all_of, unless
+from heliotrope.island.slice_requests import EXPIRED, SliceRequests, TransferError, all_of, unless
 from heliotrope.island.state import Message
 from heliotrope.island.transition import malformed
 from heliotrope.protocol.slices import UploadBegin, UploadUrls, slices_hash
 
 _URLS_TIMEOUT_S = 120.0
-# S3 answers 400 once the temporary credentials that signed a URL have expired.
-_EXPIRED = (400, 403)
 _CANCELLED = 410
 
 
@@ -102,9 +100,7 @@ class SlicedUpload:
                 if failure.status == _CANCELLED and tried.startswith("/"):
                     self.stop()
                 elif (
-                    failure.status in _EXPIRED
-                    and self._has_urls.is_set()
-                    and tried == self._urls[part.number]
+                    failure.status in EXPIRED and self._has_urls.is_set() and tried == self._urls[part.number]
                 ):
                     self._ask_for_urls()
             tried = (await self._current_urls())[part.number]

@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import { HelioError } from '../util/errors.ts';
 
 /** As in python/src/heliotrope/builtin/models/safe_config.py. */
-export const MIN_TRANSFORMERS = '5.27';
+const MIN_TRANSFORMERS = '5.27';
 
 /** Prints nothing if the package is missing. An import would take seconds. */
 const PRINT_VERSION =

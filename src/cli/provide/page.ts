@@ -47,7 +47,7 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
     },
   };
   const serve = (): ReturnType<typeof servePage> => {
-    // The page's switch is newer than a service's --lan, but older than one that was just typed.
+    // A typed --lan overrides the page's switch, which overrides the --lan that a service has stored.
     const chosen = flags.lan === true && flags.standby !== true ? true : readOwnerChoices(folder).isOnNetwork;
     return servePage({ ...options, isOnNetwork: chosen ?? flags.lan === true });
   };

@@ -46,13 +46,13 @@ async def run(pipe: _platform.Pipe, board: SharedCounters) -> None:
         )
     except HelioError as error:
         return over("failed", error)
-    owner = None
+    policy = None
     session = None
     try:
         if options.site is not None:
-            owner = await PolicyProcess.of(options.site, connection.wake, say)
-        rules = EnergyGovernor(owner)
-        session = Session(options, identity, link, connection, trainer, board, rules, say)
+            policy = await PolicyProcess.of(options.site, connection.wake, say)
+        governor = EnergyGovernor(policy)
+        session = Session(options, identity, link, connection, trainer, board, governor, say)
         say(f"joining {link.addresses[0]}")
         ending = await session.run()
         over(ending)
@@ -77,8 +77,8 @@ async def run(pipe: _platform.Pipe, board: SharedCounters) -> None:
             for sentence in session.summary:
                 say(sentence)
             await session.close()
-        if owner is not None:
-            await owner.close()
+        if policy is not None:
+            await policy.close()
         connection.close()
         await connection.wait_closed()
 

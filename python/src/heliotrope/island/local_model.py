@@ -25,7 +25,7 @@ class LocalModel:
         self,
         options: Options,
         trainer: TrainerPort,
-        board: SharedCounters,
+        counters: SharedCounters,
         model: GlobalModel,
         progress: Progress,
         await_long: Callable[[Awaitable[Any]], Awaitable[Any]],
@@ -33,7 +33,7 @@ class LocalModel:
         """`await_long` awaits a call that may take minutes, and serves the connection meanwhile."""
         self._options = options
         self._trainer = trainer
-        self._board = board
+        self._counters = counters
         self._global = model
         self._progress = progress
         self._await_long = await_long
@@ -42,11 +42,11 @@ class LocalModel:
         """Train until the next poll. Fails if training stalls, because other islands wait for this one."""
         task, timeout_s = asyncio.ensure_future(self._trainer.go(steps, place)), self._options.step_timeout_s
         while True:
-            before = self._board.steps
+            before = self._counters.steps
             done, _ = await asyncio.wait([task], timeout=timeout_s)
             if done:
                 return task.result()
-            if self._board.steps == before:
+            if self._counters.steps == before:
                 raise HelioError(
                     "HELIO-5001",
                     f"The training loop has taken no step for {timeout_s:,.0f} s.",
@@ -99,7 +99,9 @@ class LocalModel:
         """The steps of DP-SGD so far; None for a loop without it."""
         if not self._options.adds_noise:
             return None
-        history: list[NoisySteps] = await self._trainer.call("noisy_steps") if self._board.steps > 0 else []
+        history: list[NoisySteps] = (
+            await self._trainer.call("noisy_steps") if self._counters.steps > 0 else []
+        )
         return history
 
     async def save(self, checkpoint: str | None, clocks: tuple[Clock, ...]) -> None:

@@ -70,8 +70,8 @@ class ExchangeProcess:
         self.place = 0
         # How the run ended for this island; None while it is running.
         self.ending: str | None = None
-        board = new_file(SharedCounters.SIZE_BYTES)
-        self.board = SharedCounters(board)
+        memory = new_file(SharedCounters.SIZE_BYTES)
+        self.board = SharedCounters(memory)
         self._pipe, theirs = Pipe()
         # Use a fresh process: fork is unsafe after CUDA is initialized, and multiprocessing's spawn would run
         # the user's script again. PYTHONPATH gives it the same module search path as this process.
@@ -79,11 +79,11 @@ class ExchangeProcess:
         self._process = _platform.start_child(
             [sys.executable, "-m", "heliotrope.island"],
             theirs,
-            board,
+            memory,
             {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
         )
         theirs.close()
-        _platform.close_shared_memory(board)
+        _platform.close_shared_memory(memory)
         self._pipe.send(options)
         self._send_lock = threading.Lock()
         self._reader = threading.Thread(target=self._read, name="exchange", daemon=True)
@@ -126,13 +126,13 @@ class ExchangeProcess:
         if self.ending is not None:
             return True
         if not self._is_asking:
-            board = self.board
+            counters = self.board
             if work is not None:
-                board.count(work.tokens, self._compute_s, work.loss, work.grad_norm, work.skipped_steps)
-                board.learning_rate = work.learning_rate
+                counters.count(work.tokens, self._compute_s, work.loss, work.grad_norm, work.skipped_steps)
+                counters.learning_rate = work.learning_rate
             self._compute_s = 0.0
-            board.cpu_s = time.process_time()
-            board.peak_bytes = _platform.peak_memory_bytes()
+            counters.cpu_s = time.process_time()
+            counters.peak_bytes = _platform.peak_memory_bytes()
             self._is_asking = True
             self.send(Poll(saves))
         until_s, alive_s = time.monotonic() + timeout_s, time.monotonic()

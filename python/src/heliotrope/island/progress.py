@@ -28,7 +28,7 @@ class Trained:
 
 class Progress:
     def __init__(self, board: SharedCounters) -> None:
-        self._board = board
+        self._counters = board
         self._seen = Trained(0, 0, 0.0)
         self._unit = "tokens"
         self._max_per_step = 0
@@ -47,8 +47,8 @@ class Progress:
 
     def trained(self) -> Trained | None:
         """Training done since the previous call; None if there was none."""
-        board, seen = self._board, self._seen
-        now = Trained(board.steps, board.tokens, board.compute_s)
+        counters, seen = self._counters, self._seen
+        now = Trained(counters.steps, counters.tokens, counters.compute_s)
         if now.steps == seen.steps:
             return None
         self._seen = now
@@ -95,28 +95,28 @@ class Progress:
 
     def _step(self, place: int) -> int:
         """The step of the latest loss. The training loop may be ahead of `place`."""
-        return place + self._board.steps - self._seen.steps
+        return place + self._counters.steps - self._seen.steps
 
     def report(self, place: int) -> dict[str, Any]:
         """The fields of the `progress` message."""
-        board = self._board
+        counters = self._counters
         self._reported_s = time.monotonic()
-        rate = board.learning_rate
-        has_rate = board.tokens > 0 and 0 <= rate <= _MAX_LOSS
+        rate = counters.learning_rate
+        has_rate = counters.tokens > 0 and 0 <= rate <= _MAX_LOSS
         return {
             "step": self._step(place),
-            "tokens": board.tokens,
-            "loss": max(-_MAX_LOSS, min(_MAX_LOSS, board.loss)),
-            "gradNorm": min(_MAX_LOSS, board.grad_norm),
+            "tokens": counters.tokens,
+            "loss": max(-_MAX_LOSS, min(_MAX_LOSS, counters.loss)),
+            "gradNorm": min(_MAX_LOSS, counters.grad_norm),
             **({"learningRate": rate} if has_rate else {}),
-            "skippedSteps": board.skipped_steps,
+            "skippedSteps": counters.skipped_steps,
             "tokensPerS": self._tokens_per_s,
-            "computeS": board.compute_s,
+            "computeS": counters.compute_s,
             "waitS": self._wait_s,
             "exchangeS": self._exchange_s,
             "evaluateS": self._evaluate_s,
-            "cpuS": board.cpu_s,
-            "peakMemoryBytes": self._board.peak_bytes + _platform.peak_memory_bytes(),
+            "cpuS": counters.cpu_s,
+            "peakMemoryBytes": self._counters.peak_bytes + _platform.peak_memory_bytes(),
         }
 
     def news_for_owner(self, place: int) -> str | None:
@@ -124,16 +124,16 @@ class Progress:
         if self._reported_s - self._logged_s < _LOG_INTERVAL_S or self._tokens_per_s == 0:
             return None
         self._logged_s = self._reported_s
-        loss = "" if self._board.loss == 0 else f" · loss {self._board.loss:.4f}"
+        loss = "" if self._counters.loss == 0 else f" · loss {self._counters.loss:.4f}"
         return f"step {self._step(place)}{loss} · {self._tokens_per_s:,.0f} {self._unit}/s"
 
     @property
     def summary(self) -> str | None:
-        steps, tokens = self._board.steps, self._board.tokens
+        steps, tokens = self._counters.steps, self._counters.tokens
         if steps == 0:
             return None
         plural = "" if steps == 1 else "s"
-        seconds = f"{self._board.compute_s:,.0f} s of compute time"
+        seconds = f"{self._counters.compute_s:,.0f} s of compute time"
         return f"trained {steps:,} step{plural} on {tokens:,} {self._unit}, in {seconds}"
 
 

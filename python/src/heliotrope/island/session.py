@@ -82,8 +82,8 @@ class Session:
         self._link = link
         self._connection = connection
         self._trainer = trainer
-        self._board = board
-        self._rules = rules
+        self._counters = board
+        self._governor = rules
         self._say = say
         self._state = IslandState(adds_noise=options.adds_noise)
         self._progress = Progress(board)
@@ -135,7 +135,7 @@ class Session:
 
     async def leave(self, reason: str) -> None:
         """Tell the coordinator that the island is leaving, and close the connection."""
-        await self._rules.settle(None, self._send_if_joined)
+        await self._governor.settle(None, self._send_if_joined)
         self._send({"kind": "leaving", "reason": reason})
         self._connection.close()
 
@@ -157,11 +157,11 @@ class Session:
         steps, clock = steps_until_poll(self._state), self._state.clocks[0]
         if clock.lease is not None:
             await self._trainer.call("follow_ranges", clock.lease, clock.steps, self._state.place)
-        self._board.asks = self._background.has_failed
+        self._counters.asks = self._background.has_failed
         asks = await self._await_trainer(self._local.train(steps, self._state.place))
         work = self._progress.trained()
         if work is not None:
-            self._rules.trained(work.tokens, work.compute_s)
+            self._governor.trained(work.tokens, work.compute_s)
             # In a secure sum, steps without tokens count as empty, and the sum would never be opened.
             tokens = max(
                 self._progress.counted(work, self._say), work.steps if self._protection.is_secure else 0
@@ -187,12 +187,12 @@ class Session:
                 await self._handle(item)
             else:
                 self._deferred.append(item)
-                self._board.asks = True
+                self._counters.asks = True
         return await task
 
     def _wake(self) -> None:
         """Request a poll after the current step."""
-        self._board.asks = True
+        self._counters.asks = True
         self._connection.wake()
 
     def _wait_s(self) -> float:
@@ -204,15 +204,15 @@ class Session:
         return max(0.001, min(_IDLE_S, next_.hold_until_s - now_s))
 
     async def _apply_policy(self) -> None:
-        if self._rules.is_news(self._state):
-            rest = self._rules.rest
+        if self._governor.is_news(self._state):
+            rest = self._governor.rest
             self._report()
             if rest is not None:
-                await self._rules.settle(rest, self._send_if_joined)
+                await self._governor.settle(rest, self._send_if_joined)
             await self._dispatch(sm.PolicyChanged(rest))
-        self._board.duty_share = self._rules.duty_share
-        self._rules.keep_to(self._state, self._connection)
-        forecast = self._rules.forecast(self._state, self._progress.tokens_per_s)
+        self._counters.duty_share = self._governor.duty_share
+        self._governor.keep_to(self._state, self._connection)
+        forecast = self._governor.forecast(self._state, self._progress.tokens_per_s)
         if forecast is not None:
             self._send_if_joined({"kind": "forecast", "forecast": forecast})
 
@@ -355,18 +355,18 @@ class Session:
             case sm.KeepReceipt(message):
                 self._keep_receipt(message)
             case sm.Planned(plan):
-                self._rules.planned(plan)
+                self._governor.planned(plan)
             case sm.Log(sentence):
                 self._say(sentence)
             case sm.Send(message):
                 # Send the throughput first: the coordinator uses it to schedule the merge.
                 if message["kind"] == "due":
                     self._report()
-                    self._rules.news(self._send_if_joined)
+                    self._governor.news(self._send_if_joined)
                 is_ready = message["kind"] == "ready"
                 self._send({**message, **self._protection.ready_fields()} if is_ready else message)
                 if is_ready:
-                    self._rules.connected(self._send_if_joined)
+                    self._governor.connected(self._send_if_joined)
             case sm.Prepare(welcome):
                 await self._prepare(welcome)
             case sm.Decode(content):
@@ -393,7 +393,7 @@ class Session:
                 await self._local.save(checkpoint, clocks)
                 self._send_if_joined({"kind": "saved", "checkpoint": checkpoint})
             case sm.End(reason):
-                await self._rules.settle(None, self._send_if_joined)
+                await self._governor.settle(None, self._send_if_joined)
                 self._ending = reason
 
     def _hello(self, nonce: str, run: str) -> None:
@@ -424,7 +424,7 @@ class Session:
 
     async def _prepare(self, welcome: Message) -> None:
         self._progress.begin(welcome["job"])
-        self._rules.begin(welcome["run"], self._options.name, welcome["job"])
+        self._governor.begin(welcome["run"], self._options.name, welcome["job"])
         assignment = Assignment(
             run=welcome["run"],
             island=self._options.name,

@@ -47,7 +47,7 @@ export async function sendInParts(upload: PartUpload): Promise<void> {
   let limitBytes = MAX_PART_BYTES;
   let partBytes = FIRST_PART_BYTES;
   let attempts = 0;
-  let setbacks = 0;
+  let stalledAttempts = 0;
   for (;;) {
     signal?.throwIfAborted();
     const length = Math.min(partBytes, bytes - offset);
@@ -55,13 +55,13 @@ export async function sendInParts(upload: PartUpload): Promise<void> {
     const halved = Math.max(MIN_PART_BYTES, Math.floor(length / 2));
     if ('progress' in result) {
       // The host may have lost its parts, as in a failover.
-      if (result.progress.receivedBytes <= offset) setbacks++;
+      if (result.progress.receivedBytes <= offset) stalledAttempts++;
       offset = result.progress.receivedBytes;
       onProgress?.(offset);
       if (result.progress.isComplete) return;
       attempts = 0;
       partBytes = Math.min(limitBytes, 2 * partBytes);
-      if (setbacks >= MAX_ATTEMPTS)
+      if (stalledAttempts >= MAX_ATTEMPTS)
         throw new Error('The upload makes no progress. A load balancer must send all its parts to the same host.');
     } else if (result.status === 413 && length > MIN_PART_BYTES) {
       limitBytes = halved;

@@ -155,7 +155,7 @@ export class FleetHealth {
       // The job's agent accepts no further bid of a provider whose work failed verification, or was suspended.
       if (own.some((lease) => lease.rejected !== undefined || isSuspended(lease)))
         avoided.set(provider, Number.POSITIVE_INFINITY);
-      // A machine that was benched stays suspect until it trains, so that no sound machine idles while it fails again.
+      // A machine that was benched stays suspect until it trains, so that no healthy machine idles while it fails again.
       const isTrusted = (lease: Lease): boolean =>
         this.benchings.has(provider) ? lease.health?.state === 'ready' : !isStalled(lease);
       if (own.some((lease) => isOpen(lease) && isTrusted(lease))) suspects.delete(provider);

@@ -78,7 +78,7 @@ export async function measureReference(
   return (await hostLoss(prepared, withTrained(prepared, new Map(arrays.flat())))) ?? null;
 }
 
-/** Whether the loss that a public run shows rests on one volunteer's word. */
+/** Whether only one untrusted island has measured the loss that a public run shows. */
 export const isUnconfirmed = ({ settings, state }: EndedRun): boolean =>
   settings.open?.expectsOthers === true && state.lastValidation?.evaluators.length === 1;
 

@@ -79,11 +79,11 @@ export function sharedFault(tx: Transition): Blame {
   return 'run';
 }
 
-/** Call it for each validation without a spike. @param isGood most evaluators find no clear rise either */
+/** Advances the trial after a validation without a spike. @param isGood most evaluators find no clear rise either */
 export function advanceIsolation(tx: Transition, { runStep, isFinal }: HostValidation, isGood: boolean): void {
   const { isolation } = watchOf(tx);
   if (isolation === undefined || (runStep < isolation.runStep + isolation.steps && !isFinal)) return;
-  // A trial that long shows neither a spike nor a good loss, as when the run overfits, ends the search.
+  // The search ends if a trial has neither a spike nor a good loss after twice its length, as when the run overfits.
   if (!isGood)
     return runStep < isolation.runStep + 2 * isolation.steps ? undefined : changeWatch(tx, { isolation: undefined });
   const { rest, failed, steps } = isolation;

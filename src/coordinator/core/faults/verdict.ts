@@ -21,7 +21,7 @@ export interface Ballot {
 }
 
 export interface RunFacts {
-  /** The run's initial result. It can only excuse a rise, for an evaluator that has missed the initial model. */
+  /** The run's initial result, for an evaluator that has missed the initial model. It can only rule out a spike. */
   readonly initial: { readonly loss: number | null; readonly accuracy: number | null };
   /** Differential privacy makes the loss wander. */
   readonly isNoisy: boolean;

@@ -51,7 +51,7 @@ export function islandSaved(tx: Transition, island: string, checkpoint: string):
 export function waitsForIslands(tx: Transition, checkpoint: PendingCheckpoint): boolean {
   const { open, asked, sinceMs } = checkpoint;
   if (open === 0) return false;
-  // The count spares most events the scan. Newcomers are among the overdue islands.
+  // Newcomers count as overdue, so comparing the counts first avoids the scan over all islands for most events.
   const isAwaited = (name: string): boolean => canUpload(tx.islandOf(name)) && !isNewcomer(tx.islandOf(name));
   if (open < asked && open <= tx.state.islands.overdue && !keysOf(checkpoint.waiting).some(isAwaited)) return false;
   const waitedMs = tx.nowMs - sinceMs;

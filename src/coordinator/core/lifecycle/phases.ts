@@ -137,7 +137,7 @@ export function advance(tx: Transition): void {
   dismissSuspended(tx);
   if (tx.state.divergence?.isFatal === true) {
     if (tx.state.verification === undefined) return answerDivergence(tx);
-    // False work may be the cause, which a rollback would undo.
+    // Unverified work may have caused the divergence. If verification refutes that work, a rollback undoes it.
     if (tx.state.verification === 'due') beginVerification(tx);
   }
   switch (tx.state.phase) {
@@ -176,7 +176,7 @@ export function advance(tx: Transition): void {
   askArrivals(tx);
 }
 
-/** A suspended island must hear its reason before the rollback disconnects it. */
+/** A suspended island must receive the reason before the rollback disconnects it. */
 function answerDivergence(tx: Transition): void {
   if (tx.state.divergence?.recovery === 'running') return;
   if (!recoverFromSpike(tx)) return failAsDiverged(tx);
@@ -213,7 +213,7 @@ function gather(tx: Transition): void {
   beginEvaluation(tx, 'before');
 }
 
-/** Nobody is about to reconnect, so the first island to come can train at once. */
+/** After such a rollback no island will reconnect, so the first island that joins can train at once. */
 const isLeftEmptyByRollback = (state: RunState): boolean =>
   isRestored(state) && state.returning.length === 0 && (state.suspended?.size ?? 0) > 0;
 
@@ -294,7 +294,7 @@ function conclude(tx: Transition): void {
   if (tx.state.checkpoint !== null) return;
   if (tx.state.checkpointMerges !== tx.state.merges) return beginCheckpoint(tx, false);
   if (tx.state.verification !== undefined) return beginVerification(tx);
-  // A resumed run has not been seen to recover.
+  // The run was resumed after a divergence, and no validation has shown a recovery.
   if (tx.state.divergence?.diverged !== undefined) return failAsDiverged(tx);
   enterPhase(tx, 'finished', describeResult(tx));
   endRun(tx, 'finished', 'the stop rule is met');

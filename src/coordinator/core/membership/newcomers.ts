@@ -7,8 +7,8 @@ import type { Transition } from '../transition.ts';
 import { takesPart } from './roster.ts';
 
 /**
- * An island that joins an open run during training may hang, or be far too slow. Until it has shown otherwise, no round,
- * validation or checkpoint waits for it, and merges take what it has when the others are done.
+ * An island that joins an open run during training may hang, or be far too slow. Until it keeps pace, no round,
+ * validation or checkpoint waits for it, and merges take its partial work when the other islands are done.
  */
 
 /** An island keeps pace if it delivers this share of its steps. */
@@ -28,8 +28,8 @@ export const isUntried = (island: Island): boolean =>
   isNewcomer(island) && (island.answerMs === null || island.missed > 0);
 
 /**
- * Call it when an island becomes ready during training, or has missed the initial validation or a pull. One that misses
- * two in a row must prove itself again. A sample or a secure sum needs each island that it names.
+ * Marks an island that becomes ready during training, or has missed the initial validation or two pulls in a row. Not
+ * with client sampling or secure aggregation, which need every selected island.
  */
 export function markNewcomer(tx: Transition, name: string): void {
   const { open, outer } = tx.settings;
@@ -46,7 +46,7 @@ export function regularsAmong(islands: readonly Island[]): Pick<Pulling, 'regula
   return regulars === 0 || regulars === islands.length ? {} : { regulars };
 }
 
-/** Call it when an update has arrived in time for its merge. */
+/** Notes an update that has arrived in time for its merge. A newcomer that keeps pace becomes a regular island. */
 export function notePunctualUpdate(tx: Transition, index: number, name: string, steps: number): void {
   if (isNewcomer(tx.islandOf(name))) {
     if (steps < MIN_STEP_SHARE * stepsUntilDue(tx.settings, tx.state, index, name)) return;
@@ -57,8 +57,8 @@ export function notePunctualUpdate(tx: Transition, index: number, name: string, 
   if (stage.kind !== 'pulling' || stage.regulars === undefined) return;
   const regulars = stage.regulars - 1;
   if (regulars > 0) return tx.fragment(index, { stage: { ...stage, regulars } });
-  // Newcomers get as long again as the others took: always if they have finished their steps, and otherwise less and less
-  // often. `pull.ts` extends the wait for an upload that is in progress.
+  // The merge waits for newcomers as long again as the others took: always if they have finished their steps, and
+  // otherwise with exponential backoff. `pull.ts` extends the wait for an upload that is in progress.
   const isAwaited = keysOf(stage.asked).some((each) => {
     const island = tx.islandOf(each);
     return !has(stage.arrived, each) && (island.due[index] !== null || isRetryDue(island, version));

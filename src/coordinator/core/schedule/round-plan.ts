@@ -112,7 +112,7 @@ function speedsOf({ state }: Transition, { islands }: MeasuredSchedule): readonl
   return all.map(({ name, stepMs }) => ({ name, stepMs: Math.max(minMs, stepMs ?? slowestMs) }));
 }
 
-/** Where the run stands, in steps of each of the islands that are training. */
+/** The run's progress, in steps per training island. */
 interface Position {
   readonly runStep: number;
   readonly lastStep: number;

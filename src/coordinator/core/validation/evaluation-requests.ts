@@ -150,7 +150,7 @@ export function expireRequests(tx: Transition): void {
   for (const [island, timedOut] of late) {
     tx.island(island, { timedOut });
     recordLapse(tx, island, 'it did not answer in time');
-    // The start must not wait for it again, for a second opinion.
+    // Otherwise, the run's start would wait for this island again, to cross-check another part.
     if (label === 'before' && !isPlanned(tx.settings, tx.islandOf(island))) markNewcomer(tx, island);
   }
 }
@@ -195,7 +195,7 @@ export function markSilent(tx: Transition, evaluation: Evaluation): void {
     if (!answered.has(name)) markNewcomer(tx, name);
 }
 
-/** Requests that a later one has overtaken must not hold up a second opinion. Their answers still count. */
+/** Stops waiting for the requests before the answered one, which would delay a cross-check. Late answers still count. */
 export function withoutOvertaken(part: EvaluationPart, answered: EvaluationRequest | undefined): EvaluationPart {
   const overtaken = part.asked.filter(({ sinceMs }) => answered !== undefined && sinceMs < answered.sinceMs);
   const asked = part.asked.filter((request) => !overtaken.includes(request));

@@ -135,7 +135,7 @@ function grant(tx: Transition, requests: readonly Request[]): void {
   );
   const lengths = rounds.map(({ steps }, i) => steps + extras[i]!.steps);
   const returned = rounds.flatMap(({ kept }, i) => sliceRanges(kept, lengths[i]!));
-  // All rounds come before all look-aheads in the data order.
+  // In the data order, the batches of every island's round precede all prefetched batches.
   const { work, taken } = takeBatches(withFreed(tx.state.work!, returned), [
     ...rounds.map(({ kept, steps }) => steps - countBatches(kept)),
     ...rounds.map(({ kept, steps }, i) => lengths[i]! - Math.max(steps, countBatches(kept))),

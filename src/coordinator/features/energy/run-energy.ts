@@ -85,14 +85,14 @@ type Worker = Pick<Island, 'progress' | 'past' | 'energy'>;
 
 /** An island's energy use: its energy log, plus an estimate from CPU seconds for work that the log does not cover. */
 export function islandShare(island: Worker, factors: EnergyFactors): IslandShare {
-  const books = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
-  const { cpuS, unreportedWh, described } = outsideReports(island, books);
+  const logged = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
+  const { cpuS, unreportedWh, described } = outsideReports(island, logged);
   const estimated = outsideTotals(cpuS, unreportedWh, described, factors);
   return {
-    ...shareOf(sumOfTotals(estimated, books), factors),
+    ...shareOf(sumOfTotals(estimated, logged), factors),
     estimatedWh: drawnWh(estimated),
     ...(unreportedWh > 0 ? { unreportedWh } : {}),
-    coveredS: books.coveredS,
+    coveredS: logged.coveredS,
     refused: island.energy?.refused?.reason ?? null,
   };
 }
@@ -108,10 +108,10 @@ const SLACK_S = 900;
  */
 function outsideReports(
   island: Worker,
-  books: EnergyTotals,
+  logged: EnergyTotals,
 ): { readonly cpuS: number; readonly unreportedWh: number; readonly described?: EnergyTotals } {
   const progress = totalProgress(island);
-  if (progress?.loggedWh === undefined) return { cpuS: unloggedCpuS(progress, books), unreportedWh: 0 };
+  if (progress?.loggedWh === undefined) return { cpuS: unloggedCpuS(progress, logged), unreportedWh: 0 };
   const { loggedWh, computeS, exchangeS, evaluateS, waitS } = progress;
   const maxWh = (MAX_W * (computeS + exchangeS + evaluateS + waitS + SLACK_S)) / 3_600;
   const unreportedWh = Math.min(loggedWh, maxWh) - drawnWh(island.energy?.accounts.at(-1)?.totals ?? NO_TOTALS);
@@ -150,12 +150,12 @@ function outsideTotals(
 }
 
 /** CPU seconds of the work that the energy log does not cover yet. */
-function unloggedCpuS(progress: Progress | null, books: EnergyTotals): number {
+function unloggedCpuS(progress: Progress | null, logged: EnergyTotals): number {
   if (progress === null) return 0;
   const { computeS, exchangeS, evaluateS, cpuS } = progress;
   const busyS = computeS + exchangeS + evaluateS;
-  if (books.drawingS === 0) return cpuS;
-  return busyS > books.drawingS ? cpuS * (1 - books.drawingS / busyS) : 0;
+  if (logged.drawingS === 0) return cpuS;
+  return busyS > logged.drawingS ? cpuS * (1 - logged.drawingS / busyS) : 0;
 }
 
 /** Estimates energy from CPU seconds, adds `moreWh`, and assumes that all of it came from the grid. */
@@ -194,7 +194,7 @@ export interface IslandsEnergy {
 }
 
 export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
-  let books = NO_TOTALS;
+  let logged = NO_TOTALS;
   let described: EnergyTotals | undefined;
   let [outsideCpuS, unreportedWh, storedDebtWh, islands, withBooks, withEmbodied] = [0, 0, 0, 0, 0, 0];
   for (const island of all) {
@@ -205,7 +205,7 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
     unreportedWh += outside.unreportedWh;
     if (outside.described !== undefined) described = sumOfTotals(described ?? NO_TOTALS, outside.described);
     if (own !== NO_TOTALS) {
-      books = sumOfTotals(books, own);
+      logged = sumOfTotals(logged, own);
       storedDebtWh += own.counterfactual.storedDebtWh;
     }
     const drawn = drawnWh(own);
@@ -214,11 +214,11 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
     if (drawn > 0) withBooks++;
     if (own.embodiedG !== null) withEmbodied++;
   }
-  return { books, outsideCpuS, unreportedWh, described, storedDebtWh, islands, withBooks, withEmbodied };
+  return { books: logged, outsideCpuS, unreportedWh, described, storedDebtWh, islands, withBooks, withEmbodied };
 }
 
 export function withHost(
-  { books, outsideCpuS, unreportedWh = 0, described, storedDebtWh, ...counts }: IslandsEnergy,
+  { books: logged, outsideCpuS, unreportedWh = 0, described, storedDebtWh, ...counts }: IslandsEnergy,
   { coordinatorCpuS, networkBytes }: Omit<RunUsage, 'islands'>,
   factors: EnergyFactors,
 ): RunEnergy {
@@ -229,11 +229,11 @@ export function withHost(
   const network = assumed(networkWh, (networkWh / 1000) * factors.intensityGPerKWh, NO_TOTALS.counterfactual);
   const coordinatorWh = drawnWh(coordinator);
   return {
-    ...shareOf([estimated, coordinator, network].reduce(sumOfTotals, books), factors, coordinatorWh + networkWh),
+    ...shareOf([estimated, coordinator, network].reduce(sumOfTotals, logged), factors, coordinatorWh + networkWh),
     storedDebtWh,
     estimatedWh: drawnWh(estimated) + coordinatorWh + networkWh,
     ...(unreportedWh > 0 ? { unreportedWh } : {}),
-    parts: { islandsWh: drawnWh(books) + drawnWh(estimated), coordinatorWh, networkWh },
+    parts: { islandsWh: drawnWh(logged) + drawnWh(estimated), coordinatorWh, networkWh },
     ...counts,
   };
 }

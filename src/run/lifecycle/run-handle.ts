@@ -11,6 +11,7 @@ import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
 import { mergedStepsOf } from '../../coordinator/core/work/trained-work.ts';
 import { RunServer } from '../../coordinator/run-server.ts';
+import type { ServerOptions } from '../../coordinator/server/options.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { AssignedRun } from '../../coordinator/store/postgres.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
@@ -24,7 +25,7 @@ import {
   type Served,
   writeServed,
 } from '../../listener/addresses.ts';
-import { lanHost } from '../../listener/lan-host.ts';
+import { type LanHost, lanHost } from '../../listener/lan-host.ts';
 import type { HostPort } from '../../listener/port.ts';
 import { originOf } from '../../listener/public-address.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
@@ -52,7 +53,7 @@ import { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
 import { measureReference } from '../faults/measured-loss.ts';
 import type { WorkerPool } from '../merge-workers/pool.ts';
-import { offerBases } from '../prepare/base-offer.ts';
+import { type OfferedBases, offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { initialParameters } from '../prepare/parameters.ts';
@@ -63,10 +64,10 @@ import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
 import { countedSteps } from '../views/work.ts';
-import { CostCounter, type CostOrigin, earlierCosts, InitialTraffic } from './costs.ts';
+import { CostCounter, type CostOrigin, type Costs, earlierCosts, InitialTraffic } from './costs.ts';
 import { runUntilEnded, type SessionEnd, type SessionResources } from './end-session.ts';
 import { Journal } from './journal.ts';
-import { loadRunState } from './load-state.ts';
+import { type LoadedRunState, loadRunState } from './load-state.ts';
 import type { OpenedRun } from './open-run.ts';
 import { recoverCosts } from './recovered-costs.ts';
 
@@ -168,7 +169,7 @@ export async function startRun(
   const isWorthIt = (waitedMs: number): boolean =>
     performance.now() - leftMs < SHUTDOWN_RETRY_MS &&
     (waitedMs < STORE_FAILOVER_MS || options.isRoomElsewhere?.() !== true);
-  const parts = await openParts(opened, port, since, options, isWorthIt);
+  const parts = await openParts(await restoreSession(opened, port, options, isWorthIt), since);
   const over = runUntilEnded(parts, left.promise, scoring.signal);
   return {
     ...parts,
@@ -187,13 +188,67 @@ export async function startRun(
   };
 }
 
-async function openParts(
+/** A session's inputs, its stores, and the state that was restored from them. */
+interface Session
+  extends Pick<Parts, 'opened' | 'identity' | 'store' | 'blobs' | 'journal' | 'trackers' | 'rl' | 'say'>,
+    LoadedRunState {
+  readonly port: HostPort;
+  readonly options: StartRunOptions;
+  /** The folder's name, and the run's ID. */
+  readonly name: string;
+  readonly run: string;
+  readonly settings: ServerOptions['settings'];
+  /** The costs of the earlier sessions. */
+  readonly earlier: Costs | undefined;
+  readonly tellOperator: (sentence: string) => void;
+  /** Has no server until the coordinator has replayed its log. No island is connected before that. */
+  readonly started: { server?: RunServer };
+}
+
+/** The parts that the coordinator calls. */
+interface Services
+  extends Pick<Parts, 'checkpoints' | 'bestModel' | 'shards' | 'restorePoints' | 'hashing' | 'checks'> {
+  readonly bases: OfferedBases;
+  readonly writeLogs: () => Promise<void>;
+}
+
+const nowS = (): number => Date.now() / 1000;
+
+async function openParts(session: Session, since: CostOrigin): Promise<Parts> {
+  const { opened, port, options, identity, store, blobs, journal, trackers, aggregation, rl, say } = session;
+  const { folder, prepared } = opened;
+  const served = port.served(session.run, session.name);
+  const lan =
+    options.lan && port.isOnNetwork
+      ? await lanHost(identity, (tried) => options.emit({ kind: 'code', ...tried }), folder)
+      : undefined;
+  const services = await openServices(session);
+  const { checkpoints, bestModel, restorePoints, shards, checks, hashing } = services;
+  const initialTraffic = new InitialTraffic(session.earlier);
+  const { server, resultFetchers } = startCoordinator(session, services, since, initialTraffic, lan);
+  restorePoints.attach(server.rollback);
+  applyRevocations(session, server);
+  const costs = countCosts(session, server, since, initialTraffic);
+  const { invitation, hide } = await announce(session, served, lan);
+  const { job, parameterCount: parameters } = prepared;
+  const readPublish = () => storedJobOf(folder).publish;
+  const hub = options.isJob ? undefined : job.publish?.hub;
+  const pusher = hub && new HubPusher({ folder, job, readPublish, parameters, checkpoints, say });
+  return {
+    ...{ opened, identity, store, blobs, journal, trackers, aggregation, rl, say },
+    ...{ checkpoints, bestModel, restorePoints, shards, checks, hashing },
+    ...{ server, resultFetchers, costs, served, invitation, hide, pusher },
+    offered: new OfferedCheckpoints(checkpoints, say),
+  };
+}
+
+/** @param isWorthIt whether an unavailable store is still retried */
+async function restoreSession(
   opened: OpenedRun,
   port: HostPort,
-  since: CostOrigin,
   options: StartRunOptions,
   isWorthIt: (waitedMs: number) => boolean,
-): Promise<Parts> {
+): Promise<Session> {
   const { prepared, folder, isResumed } = opened;
   const name = path.basename(folder);
   const run = runIdentity(prepared.job.name, folder);
@@ -226,22 +281,27 @@ async function openParts(
     await store.close().catch(() => {});
     throw error;
   });
-  const { state, recoveredMs, records, aggregation } = loaded;
-  const nowS = (): number => Date.now() / 1000;
+  const { state, records } = loaded;
   const trackers = await openTrackers({ job: prepared.job, folder, run, isJob: options.isJob, state, records, say });
-  let started: RunServer | undefined;
+  const started: Session['started'] = {};
   const emit = (record: LiveRecord): void => {
     trackers?.take(record);
     const isCounted = record.kind === 'merge' || record.kind === 'rollback';
-    const counted = isCounted && started !== undefined ? { mergedSteps: mergedStepsOf(started.state) } : {};
+    const counted = isCounted && started.server ? { mergedSteps: mergedStepsOf(started.server.state) } : {};
     options.emit({ kind: 'record', record: { ...record, ...counted } });
   };
   const journal = await Journal.begin({ folder, store, records, emit, say: tellOperator, nowS });
-  const served = port.served(run, name);
-  const lan =
-    options.lan && port.isOnNetwork
-      ? await lanHost(identity, (tried) => options.emit({ kind: 'code', ...tried }), folder)
-      : undefined;
+  return {
+    ...loaded,
+    ...{ opened, port, options, name, run, identity, settings, earlier, started },
+    ...{ store, blobs, journal, trackers, rl, say, tellOperator },
+  };
+}
+
+async function openServices(session: Session): Promise<Services> {
+  const { port, options, name, run, settings, state, store, blobs, aggregation, journal, rl, say, tellOperator } =
+    session;
+  const { prepared, folder } = session.opened;
   const record = (each: RunRecord): void => journal.record(each, () => ({ sentBytes: 0, receivedBytes: 0 }));
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
   const bestModel = new BestModel(store, blobs, aggregation);
@@ -269,8 +329,9 @@ async function openParts(
     },
   });
   const hashing = new AbortController();
-  const { offered, expandedBase } = offerBases(prepared, hashing.signal);
-  const trusted = shards && options.verifiers?.offer({ name, prepared, base: offered, say, ended: hashing.signal });
+  const bases = offerBases(prepared, hashing.signal);
+  const trusted =
+    shards && options.verifiers?.offer({ name, prepared, base: bases.offered, say, ended: hashing.signal });
   const checks = startVerification({
     run,
     prepared,
@@ -281,10 +342,22 @@ async function openParts(
     trusted,
     requiresStepChecks: options.requiresStepChecks,
   });
-  const initialTraffic = new InitialTraffic(earlier);
+  return { checkpoints, bestModel, shards, restorePoints, hashing, checks, bases, writeLogs };
+}
+
+function startCoordinator(
+  session: Session,
+  { checkpoints, bestModel, shards, restorePoints, checks, bases, writeLogs }: Services,
+  since: CostOrigin,
+  initialTraffic: InitialTraffic,
+  lan: LanHost | undefined,
+): Pick<Parts, 'server' | 'resultFetchers'> {
+  const { port, options, name, run, identity, settings, earlier, started, say } = session;
+  const { state, recoveredMs, aggregation, store, blobs, journal, rl } = session;
+  const { prepared, folder } = session.opened;
+  const { job } = prepared;
   let resultFetchers: RunServer['resultFetchers'] = [];
   let hasMerged = false;
-  // Undefined while `begin` replays a run that had already finished; no site is connected then.
   const server: RunServer = RunServer.begin(
     {
       run,
@@ -293,9 +366,9 @@ async function openParts(
       data: shards,
       dataFiles: webFiles(job),
       preparation: JSON.stringify(prepared.preparation),
-      base: offered?.payload ?? null,
-      baseOffer: offered?.offer,
-      expandedBase,
+      base: bases.offered?.payload ?? null,
+      baseOffer: bases.offered?.offer,
+      expandedBase: bases.expandedBase,
       settings,
       state,
       recoveredMs,
@@ -331,13 +404,14 @@ async function openParts(
         journal.record(record, trafficOf);
         checkpoints.saw(record);
         initialTraffic.saw(record, trafficOf);
-        if (record.kind === 'merge' && !hasMerged && started !== undefined) {
+        if (record.kind === 'merge' && !hasMerged && started.server !== undefined) {
           hasMerged = true;
-          const names = allIslands(started.state.islands).map(({ name }) => name);
+          const names = allIslands(started.server.state.islands).map(({ name }) => name);
           for (const notice of unusedWeightNotices(job, names)) say(notice);
         }
         // Captured here, because islands disconnect as soon as they learn that the run has finished.
-        if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = started?.resultFetchers ?? [];
+        if (record.kind === 'phase' && record.phase === 'finished')
+          resultFetchers = started.server?.resultFetchers ?? [];
       },
       onSave: async () => {
         // Recovery starts at this checkpoint, so earlier merges must be in the logs first.
@@ -347,18 +421,30 @@ async function openParts(
     },
     port.listener,
   );
-  started = server;
-  restorePoints.attach(server.rollback);
+  started.server = server;
+  return { server, resultFetchers: () => resultFetchers };
+}
+
+/** Runs before the first request, so that a machine that lost its access while the run was stopped gets nothing. */
+function applyRevocations({ opened: { folder }, options, state }: Session, server: RunServer): void {
   revokeUnrecorded(
     folder,
     allIslands(server.state.islands).flatMap(({ invitation }) => invitation ?? []),
   );
-  // No request has been handled yet, so a machine that lost its access while the run was stopped gets nothing.
   for (const { id, by, isRevoked = false } of issuedIn(folder).values()) {
     // Version 0.4.0 wrote a job's open invitation to the server's log.
     const isLeaked = options.isJob === true && by === 'serve';
     if ((isRevoked || isLeaked) && state.revoked?.[id] !== true) server.revoke(id, isRevoked);
   }
+}
+
+/** Starts the cost counter, and gives the journal and the trackers the run's totals. */
+function countCosts(
+  { opened: { folder }, earlier, journal, trackers, tellOperator }: Session,
+  server: RunServer,
+  since: CostOrigin,
+  initialTraffic: InitialTraffic,
+): CostCounter {
   const costs = new CostCounter(
     {
       folder,
@@ -381,7 +467,18 @@ async function openParts(
   });
   journal.watch(totals);
   trackers?.watch(() => server.state, totals);
-  const broken = invalidatedLinksNotice(lastServed(folder), served, prepared.job.name);
+  return costs;
+}
+
+/** Writes the run's address and invitation, advertises it on the local network, and emits the `serving` line. */
+async function announce(
+  { opened, port, options, name, identity, settings, state, say, tellOperator }: Session,
+  served: Served,
+  lan: LanHost | undefined,
+): Promise<Pick<Parts, 'invitation' | 'hide'>> {
+  const { prepared, folder } = opened;
+  const { job } = prepared;
+  const broken = invalidatedLinksNotice(lastServed(folder), served, job.name);
   if (broken !== undefined) tellOperator(broken);
   if (port.isAnnounced) removeLocalToken(folder);
   else writeLocalToken(folder);
@@ -398,12 +495,12 @@ async function openParts(
     isPrivate: job.data.private,
     ...(settings.open?.refusesLocalData && { refusesLocalData: true }),
     isExternal: runKindOf(job).name === 'external',
-    islands: opened.awaitedIslands ?? prepared.job.islands,
-    steps: prepared.job.stop.steps,
-    ...(sharesSteps(prepared.job) && { sharedAmong: prepared.job.islands }),
+    islands: opened.awaitedIslands ?? job.islands,
+    steps: job.stop.steps,
+    ...(sharesSteps(job) && { sharedAmong: job.islands }),
     fromStep: runStepOf(state),
-    work: countedSteps(prepared.job, mergedStepsOf(state)),
-    unit: unitOf(prepared.job),
+    work: countedSteps(job, mergedStepsOf(state)),
+    unit: unitOf(job),
     parameters: prepared.parameterCount,
     keptAs: opened.keptAs ?? null,
     notices: [
@@ -411,37 +508,9 @@ async function openParts(
       ...noticesOf(prepared, options.up?.share.bitsPerS ?? null),
     ],
   });
-  const publish = options.isJob ? undefined : job.publish;
-  if (publish?.page !== undefined)
+  if (!options.isJob && job.publish?.page !== undefined)
     say(`public page: ${originOf(served.addresses[0]!, hasSecureLinks(served))}/public/${name}`);
-  const readPublish = () => storedJobOf(folder).publish;
-  const pusher =
-    publish?.hub && new HubPusher({ folder, job, readPublish, parameters: prepared.parameterCount, checkpoints, say });
-  return {
-    opened,
-    server,
-    store,
-    blobs,
-    costs,
-    identity,
-    served,
-    invitation,
-    resultFetchers: () => resultFetchers,
-    journal,
-    trackers,
-    aggregation,
-    bestModel,
-    restorePoints,
-    shards,
-    checks,
-    hashing,
-    rl,
-    hide,
-    checkpoints,
-    offered: new OfferedCheckpoints(checkpoints, say),
-    pusher,
-    say,
-  };
+  return { invitation, hide };
 }
 
 /** The data's URLs, if all data files are on the web. Islands may then download and split them. */

@@ -177,17 +177,19 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const options = trainOptions(given);
     for (const warning of optionWarnings('train', input, options)) context.notify(warning);
     const runs = path.resolve(options.runs ?? context.runs);
-    const { checkLocalTraining, requireTrainable, trainRun } = await import('./train.ts');
+    const { checkLocalTraining, loadTrainable, trainRun } = await import('./train.ts');
     const homes =
       options.homes === undefined
         ? undefined
         : (await import('../launch/simulated/run-in-homes.ts')).runInHomes(options);
     const { file, ...resume } = await runSourceOf(withUniqueName(input), homes?.islands ?? options.islands);
     const training = { ...options, ...resume };
-    checkLocalTraining(requireTrainable(file, training, runs), training);
+    const runFile = loadTrainable(file, training, runs);
+    checkLocalTraining(runFile, training);
     const { summary, folder } = await trainRun(file, training, {
       ...context,
       runs,
+      runFile,
       homes,
       confirm: consentOf(options),
     });
@@ -201,8 +203,9 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const { file, ...resume } = await runSourceOf(input, chosen.islands);
     for (const warning of optionWarnings('serve', file, { ...chosen, ...resume })) context.notify(warning);
     const options = { ...SERVE_DEFAULTS, ...chosen, ...resume };
-    const source = runOriginOf(file, options, context);
-    if (source === 'finished') return storedResult(file!, context.runs);
+    const run = file && (await import('../config/run-file.ts')).loadRun(file);
+    const source = runOriginOf(run, options, context);
+    if (source === 'finished') return storedResult(run!, context.runs);
     const summary = await serveRun(source, options, context, {
       emit: (line) => line.kind !== 'error' && context.emit(line),
       onSummary: (summary) => context.emit({ kind: 'result', summary }),

@@ -7,7 +7,7 @@ import { isMapping } from '../config/defaults/table-defaults.ts';
 import { awaitsData, isDefault, writtenOf } from '../config/draft.ts';
 import { keyLabel } from '../config/key-names.ts';
 import { SETTINGS } from '../config/resolve.ts';
-import { type ReadRun, readRunFile, reread } from '../config/run-file.ts';
+import { type LoadedRun, loadRun, type RunFileSource, readRunFile } from '../config/run-file.ts';
 import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
 import { lastServed } from '../listener/addresses.ts';
 import type { Summary } from '../report/summary.ts';
@@ -47,18 +47,19 @@ export const listenAddressOf = (source: RunOrigin, options: ServeOptions): Retur
 
 /** Decides whether to start a new run or resume one. Returns 'finished' if the run to continue is complete. */
 export function runOriginOf(
-  file: string | undefined,
+  file: RunFileSource | undefined,
   options: ServeOptions,
   { runs, notify }: OperationContext,
 ): RunOrigin | 'finished' {
   if (file === undefined) return { kind: 'resume', folder: findRun(runs, options.resume!) };
-  const run = readRunFile(file);
+  const run = loadRun(file);
   const folder = path.join(runs, run.job.name);
   // A standby always resumes an existing run.
   const resumes = options.continue === true || options.standby === true;
-  if (!resumes || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
+  if (!resumes || !existsSync(path.join(folder, 'run.yaml')))
+    return { kind: 'file', file: run.file, loaded: run, runs };
   if (!isReportedFinished(folder)) {
-    warnOfChanges(file, run, folder, options.islands === undefined, notify);
+    warnOfChanges(run, folder, options.islands === undefined, notify);
     return { kind: 'resume', folder };
   }
   // A service that restarts keeps serving the result and the public page.
@@ -73,8 +74,7 @@ export function runOriginOf(
  * @param countsIslands false if an option overrides the file's number of islands
  */
 function warnOfChanges(
-  file: string,
-  run: ReadRun,
+  run: LoadedRun,
   folder: string,
   countsIslands: boolean,
   notify: (message: string) => void,
@@ -83,7 +83,7 @@ function warnOfChanges(
   const { job: before } = readRunFile(stored);
   // Defaults depend on the number of islands. Resolve with the stored number, so that `outer` does not differ for that
   // reason alone.
-  const { job } = reread(run, before.islands);
+  const { job } = run.job.draft ? loadRun(run, before.islands) : run;
   const { epochs } = job.stop;
   const { islands } = countsIslands && !(awaitsData(job) && isDefault(run.job, 'islands')) ? run.job : before;
   // Defaults that follow from the data were settled when the run began, so they are not compared.
@@ -103,7 +103,7 @@ function warnOfChanges(
     (key) => !matches(key)(explicit[key], before[key]),
   );
   if (changed.length === 0) return;
-  const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed.map((key) => keyLabel(key)))}; the run keeps its stored settings`;
+  const what = `${run.file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed.map((key) => keyLabel(key)))}; the run keeps its stored settings`;
   const hint = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
   notify(`${what}: see ${stored}${hint}`);
 }
@@ -114,7 +114,7 @@ const isPartOf = (part: unknown, whole: unknown): boolean =>
     : part === undefined || isDeepStrictEqual(part, whole);
 
 /** The result of the finished run that has the name in `file`. */
-export function storedResult(file: string, runs: string): { folder: string; summary: Summary } {
-  const folder = path.join(runs, readRunFile(file).job.name);
+export function storedResult(file: RunFileSource, runs: string): { folder: string; summary: Summary } {
+  const folder = path.join(runs, loadRun(file).job.name);
   return { folder, summary: readStoredSummary(folder)! };
 }

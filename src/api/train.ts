@@ -7,7 +7,7 @@ import { countsOf } from '../config/checks/memory-checks.ts';
 import { isClassifierRun } from '../config/classifier-job.ts';
 import { usesIslandPerDevice } from '../config/draft.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
-import { type ReadRun, readRunFile, reread, storedJobOf } from '../config/run-file.ts';
+import { type LoadedRun, loadRun, type ReadRun, type RunFileSource, reread, storedJobOf } from '../config/run-file.ts';
 import { countLocalDevices } from '../engine-choice/local-devices.ts';
 import { requireLocalMemory } from '../engine-choice/local-islands.ts';
 import type { EngineOptions } from '../engine-choice/options.ts';
@@ -40,11 +40,12 @@ export interface LocalTraining extends EngineOptions {
 }
 
 /**
- * Checks that built-in islands can train the run, and returns the path of its run file.
+ * Checks that built-in islands can train the run.
  *
+ * @returns the loaded run file, or its path if it does not exist
  * @throws HelioError HELIO-1006
  */
-export function requireTrainable(file: string | undefined, options: LocalTraining, runs: string): string {
+export function loadTrainable(file: string | undefined, options: LocalTraining, runs: string): RunFileSource {
   if ((file === undefined) === (options.resume === undefined)) {
     throw new HelioError(
       'HELIO-1006',
@@ -53,14 +54,21 @@ export function requireTrainable(file: string | undefined, options: LocalTrainin
     );
   }
   const runFile = file ?? path.join(findRun(runs, options.resume!), 'run.yaml');
-  requireBuiltInModel(runFile);
-  return runFile;
+  if (!existsSync(runFile)) return runFile;
+  const run = loadRun(runFile);
+  requireBuiltInModel(run);
+  return run;
+}
+
+/** Like {@link loadTrainable}, but returns the path of the run file. */
+export function requireTrainable(file: string | undefined, options: LocalTraining, runs: string): string {
+  const run = loadTrainable(file, options, runs);
+  return typeof run === 'string' ? run : run.file;
 }
 
 /** @throws HelioError HELIO-1006 for a federated query or an external PyTorch model */
-function requireBuiltInModel(file: string): void {
-  if (!existsSync(file)) return;
-  const kind = runKindOf(readRunFile(file).job);
+function requireBuiltInModel({ file, job }: LoadedRun): void {
+  const kind = runKindOf(job);
   if (kind.name === 'analytics')
     throw new HelioError(
       'HELIO-1006',
@@ -76,7 +84,7 @@ function requireBuiltInModel(file: string): void {
 }
 
 /** @throws HelioError HELIO-1006 for conflicting options */
-export function checkLocalTraining(_file: string, options: LocalTraining): void {
+export function checkLocalTraining(_file: RunFileSource, options: LocalTraining): void {
   if (options.speed !== undefined && options.homes === undefined)
     throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'Add --homes FILE, or remove --speed.');
   if (options.torch !== undefined && options.homes !== undefined)
@@ -101,6 +109,8 @@ interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | '
   readonly emit: (event: TrainEvent) => void;
   /** The opened `homes` file. */
   readonly homes?: RunInHomes | undefined;
+  /** The result of {@link loadTrainable} for this run. */
+  readonly runFile?: RunFileSource | undefined;
 }
 
 /** The number of islands: as given, or one per device for a new fine-tune. Undefined leaves it to the run file. */
@@ -122,12 +132,13 @@ type EngineContext = Omit<OperationContext, 'runs'> & { readonly signal: AbortSi
  * @throws HelioError HELIO-2003 if the run cannot fit in this machine's memory
  */
 export async function engineArgumentsFor(
-  runFile: string | ReadRun,
+  runFile: RunFileSource | ReadRun,
   options: LocalTraining,
   context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
   const { dryRun, homes, torch = 0 } = options;
-  const run = reread(typeof runFile === 'string' ? readRunFile(runFile) : runFile, options.islands);
+  const isSource = typeof runFile === 'string' || 'written' in runFile;
+  const run = isSource ? loadRun(runFile as RunFileSource, options.islands) : reread(runFile, options.islands);
   // Count one island for a dry run or simulated homes, and skip Python islands, which check their own memory.
   const islands = dryRun === true || homes !== undefined ? 1 : run.job.islands - torch;
   await requireLocalMemory(run, islands, options, context.environment);
@@ -183,7 +194,7 @@ async function selectFor(
 export async function trainRun(
   file: string | undefined,
   options: LocalTraining,
-  { runs, environment, signal, emit, homes, confirm }: TrainContext,
+  { runs, environment, signal, emit, homes, confirm, runFile }: TrainContext,
 ): Promise<LocalRun> {
   const source = file === undefined ? ['--resume', findRun(runs, options.resume!)] : [file];
   if (file !== undefined && !existsSync(file)) {
@@ -194,7 +205,7 @@ export async function trainRun(
     );
   }
   const notify = (sentence: string): void => emit({ kind: 'notice', sentence });
-  const run = readRunFile(file ?? path.join(source[1]!, 'run.yaml'));
+  const run = loadRun(runFile ?? file ?? path.join(source[1]!, 'run.yaml'));
   const islands = homes?.islands ?? (await localIslandsOf(run, options, environment));
   if (homes !== undefined && run.job.energy.plan !== undefined)
     notify('energy.plan has no effect on simulated homes: each follows its own policy.');
@@ -203,7 +214,12 @@ export async function trainRun(
   const { summary, folder } = await runLocally({
     engineArguments: await engineArgumentsFor(run, chosen, engineContext),
     expected: { islands: islands ?? run.job.islands, runs },
-    reselect: (line) => reselectFor({ ...storedJobOf(line.folder), islands: line.islands }, chosen, engineContext),
+    reselect: (line) =>
+      reselectFor(
+        { ...(file === undefined ? run.job : storedJobOf(line.folder)), islands: line.islands },
+        chosen,
+        engineContext,
+      ),
     ...(homes === undefined ? {} : { homes: homes.homes, threads: homes.threads }),
     ...(options.torch === undefined ? {} : { torch: { islands: options.torch, python: findPython(environment) } }),
     serveArguments: [

@@ -57,8 +57,8 @@ export function usesIslandPerDevice(job: Job): boolean {
 }
 
 /**
- * The run file that a job stands for. A setting that a program has changed in the draft counts as written, and so do
- * all others unless the draft awaits its data.
+ * The run file that a job stands for. Programs may change a job before they pass it to `prepareRun`. A setting that a
+ * program has changed in the draft counts as written, and so do all others unless the draft awaits its data.
  *
  * @param inspected the job with what the readers found out about its model and data
  */

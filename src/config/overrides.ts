@@ -12,7 +12,7 @@ import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { isMapping, type Mapping } from './defaults/table-defaults.ts';
 import { keyLabel, storedKeyPath, withStandardKeys } from './key-names.ts';
 import { isUrl, pathKindOf } from './path-keys.ts';
-import { parseRunFile } from './run-file.ts';
+import { parseRunFile, type RunFileSource } from './run-file.ts';
 import { readSource } from './source-file.ts';
 import { documentIn } from './written-keys.ts';
 
@@ -25,7 +25,8 @@ export interface Override {
   readonly value: unknown;
 }
 
-export const readDocument = (file: string): Mapping => documentIn(sourceOf(file), file);
+export const readDocument = (file: RunFileSource): Mapping =>
+  typeof file === 'string' ? documentIn(sourceOf(file), file) : documentIn(file.text, file.file);
 
 const sourceOf = (file: string): string =>
   readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' });
@@ -51,12 +52,13 @@ export function parseValue(text: string, flag: string): unknown {
 
 /**
  * @param file undefined if the overrides are the whole run
+ * @param written the document of `file`
  * @returns the run file's keys in standard names. Its relative paths start at the folder of `file`.
  * @throws HelioError HELIO-1001 that names the flag, or the line of the file, that makes the run invalid
  */
-export function withOverrides(file: string | undefined, overrides: readonly Override[]): object {
+export function withOverrides(file: string | undefined, written: Mapping, overrides: readonly Override[]): object {
   const folder = file === undefined ? process.cwd() : path.dirname(path.resolve(file));
-  const documents = [file === undefined ? {} : readDocument(file)];
+  const documents = [written];
   for (const override of overrides) documents.push(withOverride(documents.at(-1)!, override, folder));
   const result = withStandardKeys(documents.at(-1)!);
   // A sweep is valid if its trials are, which `readSweep` checks.

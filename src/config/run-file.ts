@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
-import { ListForScalarError, parseYaml } from '../formats/yaml-document.ts';
+import { ListForScalarError, parseYaml, type YamlText, yamlTextOf } from '../formats/yaml-document.ts';
 import { placeOfModel, resolveModelName } from '../hub/model.ts';
 import { isLanguage } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
@@ -66,13 +66,37 @@ export interface ReadRun {
   readonly folder: string;
 }
 
+/** A run file that has been read and parsed. Commands pass it on, so that a process reads the file only once. */
+export interface LoadedRun extends ReadRun {
+  readonly file: string;
+  readonly text: YamlText;
+  readonly written: WrittenRun;
+}
+
+/** A valid run file before {@link resolveWritten}. `document` has only the author's keys, and `parsed` all. */
+interface WrittenRun {
+  readonly defaultName: string;
+  readonly document: unknown;
+  readonly parsed: RunFile;
+}
+
+/** The path of a run file, or the file if it is loaded already. */
+export type RunFileSource = string | LoadedRun;
+
 /**
  * Reads and validates a run file, and fills in all defaults. The job of a new run is a draft (`draft.ts`) until
  * `prepareRun` has read its model and data.
  * @param islands overrides the file's number of islands, on which some defaults depend
  * @throws HelioError HELIO-1001 if the file is unreadable or invalid, with line and column
  */
-export const readRunFile = (file: string, islands?: number): ReadRun => {
+export function readRunFile(file: string, islands?: number): ReadRun {
+  const { job, folder } = loadRun(file, islands);
+  return { job, folder };
+}
+
+/** Like {@link readRunFile}. A loaded file is resolved again only for a given number of islands. */
+export function loadRun(file: RunFileSource, islands?: number): LoadedRun {
+  if (typeof file !== 'string') return islands === undefined ? file : resolveAgain(file, islands);
   try {
     return readJob(file, { islands });
   } catch (cause) {
@@ -84,7 +108,7 @@ export const readRunFile = (file: string, islands?: number): ReadRun => {
       { cause },
     );
   }
-};
+}
 
 /** Without .txt, which Notepad appends to the name of a run file. */
 export const DATA_FILE = /\.(jsonl|ndjson|csv|tsv|parquet|xlsx)(\.gz)?$/i;
@@ -106,7 +130,7 @@ export const defaultNameOf = (file: string): string =>
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
 
-function readJob(file: string, overrides: Overrides) {
+function readJob(file: string, overrides: Overrides): LoadedRun {
   const source = readSource(file, {
     code: 'HELIO-1001',
     what: 'run file',
@@ -115,7 +139,9 @@ function readJob(file: string, overrides: Overrides) {
   refuseTruncated(source, file);
   const folder = path.dirname(path.resolve(file));
   const expand = (document: unknown): unknown => withImageShorthand(document, folder);
-  return { job: resolveRunFile(source, file, folder, { ...overrides, expand }), folder };
+  const text = yamlTextOf(source);
+  const written = parseWritten(text, file, folder, { ...overrides, expand });
+  return { job: resolveWritten(written, folder, overrides.islands), folder, file, text, written };
 }
 
 interface Overrides {
@@ -128,25 +154,42 @@ interface Overrides {
 }
 
 /** Like {@link readRunFile}, for YAML text. `file` is for messages and the default name; paths start at `folder`. */
-export function resolveRunFile(
-  source: string,
+export const resolveRunFile = (source: string, file: string, folder: string, overrides: Overrides = {}): Job =>
+  resolveWritten(parseWritten(source, file, folder, overrides), folder, overrides.islands);
+
+function parseWritten(
+  source: string | YamlText,
   file: string,
   folder: string,
-  { place = (named) => resolveModelName(named, folder), islands, schema, expand }: Overrides = {},
-): Job {
-  const name = defaultNameOf(file);
+  { place = (named) => resolveModelName(named, folder), schema, expand }: Overrides,
+): WrittenRun {
   let document: unknown;
   const record = (parsed: unknown): unknown => {
     document = expand?.(parsed) ?? parsed;
     return document;
   };
-  const read = withNamedModels(parseRunFile(source, file, schema, record), place);
-  const written = { ...(document as object), ...(islands !== undefined && { islands }) };
-  const job = jobOf({ ...read, islands: islands ?? read.islands }, name, written, baseFactsOf(read, folder));
-  return isStored(read) && isComplete(read) ? withoutDraft(job) : job;
+  const parsed = withNamedModels(parseRunFile(source, file, schema, record), place);
+  return { defaultName: defaultNameOf(file), document, parsed };
 }
 
-/** The same run with another number of islands, or with a base model that has been downloaded since it was read. */
+function resolveWritten({ defaultName, document, parsed }: WrittenRun, folder: string, islands?: number): Job {
+  const more = islands === undefined ? {} : { islands };
+  const job = jobOf(
+    { ...parsed, ...more },
+    defaultName,
+    { ...(document as object), ...more },
+    baseFactsOf(parsed, folder),
+  );
+  return isStored(parsed) && isComplete(parsed) ? withoutDraft(job) : job;
+}
+
+/** The same run with another number of islands, or with a base model that has been downloaded since it was loaded. */
+export const resolveAgain = (run: LoadedRun, islands: number | undefined): LoadedRun => ({
+  ...run,
+  job: resolveWritten(run.written, run.folder, islands),
+});
+
+/** Like {@link resolveAgain}, for a job without its file. */
 export function reread({ job, folder }: ReadRun, islands?: number): ReadRun {
   const more = islands === undefined ? {} : { islands };
   const written = { ...writtenOf(job), ...more };
@@ -190,7 +233,7 @@ const PHASES_ADVICE =
 
 /** @param source YAML text; @param file the file name, for error messages */
 export function parseRunFile(
-  source: string,
+  source: string | YamlText,
   file: string,
   schema = withKnownRules(),
   expand = (document: unknown): unknown => document,

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
-import { parseYaml } from '../formats/yaml-document.ts';
+import { parseYaml, type YamlText } from '../formats/yaml-document.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { isStored } from './defaults/outer-defaults.ts';
 import { isMapping, type Mapping } from './defaults/table-defaults.ts';
@@ -33,7 +33,7 @@ const ANY_RUN_FILE = {
 } as const;
 
 /** A run file's keys, in stored names and without defaults. @throws HelioError HELIO-1001 if it is not a YAML mapping */
-export const documentIn = (source: string, file: string = ANY_RUN_FILE.file): Mapping =>
+export const documentIn = (source: string | YamlText, file: string = ANY_RUN_FILE.file): Mapping =>
   parseYaml(source, { ...ANY_RUN_FILE, file, aliases: aliasesOf('run file') });
 
 /** Every file from `writeRunFile` has all these keys. */
@@ -47,7 +47,7 @@ const WITHOUT_DEFAULT = /^(market\.|tasks$|stop\.(tokens|loss|patience)$|outer\.
  * The values that the author of a run file chose, by dotted key in stored names. A resolved file (a stored run.yaml, or the result of
  * `loadRunFile`) also lists every default, so only the values that cannot be defaults count there.
  */
-export function writtenKeys(source: string): ReadonlyMap<string, unknown> {
+export function writtenKeys(source: string | YamlText): ReadonlyMap<string, unknown> {
   const document = documentIn(source);
   const written = new Map(leavesOf(document));
   const isResolved = isStored({ inner: Object(document.inner), outer: Object(document.outer) });
@@ -61,7 +61,7 @@ export function writtenKeys(source: string): ReadonlyMap<string, unknown> {
 }
 
 /** Returns a function that spells a key of {@link writtenKeys} as the run file does. */
-export function keyLabelsOf(source: string): (key: string) => string {
+export function keyLabelsOf(source: string | YamlText): (key: string) => string {
   const document = parseYaml(source, ANY_RUN_FILE);
   return (key) => keyLabel(key, document);
 }

@@ -1,4 +1,4 @@
-import { isMap, isScalar, isSeq, LineCounter, type Node } from 'yaml';
+import { type Document, isMap, isScalar, isSeq, LineCounter, type Node } from 'yaml';
 import type { z } from 'zod';
 import type { Alias } from '../util/aliases.ts';
 import type { ErrorCode } from '../util/errors.ts';
@@ -49,20 +49,34 @@ export class UnknownKeyError extends LocatedError {}
 /** Maximum nesting depth, because parsing and validation recurse once per level. */
 const MAX_DEPTH = 100;
 
+/** YAML text with its syntax tree, which several schemas can validate. */
+export interface YamlText {
+  readonly source: string;
+  readonly lines: LineCounter;
+  readonly document: Document.Parsed;
+}
+
+export function yamlTextOf(source: string | YamlText): YamlText {
+  if (typeof source !== 'string') return source;
+  const lines = new LineCounter();
+  return { source, lines, document: parseYamlSyntax(source, lines) };
+}
+
 /**
  * Parses and validates. Values may be written as people type them; see formats/yaml-values.ts.
  *
  * @param source YAML (or JSON) text
  * @throws HelioError with the kind's code, and file, line and column
  */
-export function parseYaml<S extends z.ZodType>(source: string, kind: YamlKind<S>): z.output<S> {
+export function parseYaml<S extends z.ZodType>(source: string | YamlText, kind: YamlKind<S>): z.output<S> {
+  const text = yamlTextOf(source);
   try {
-    return parseExactly(source, kind);
+    return parseExactly(text, kind);
   } catch (error) {
     // Retry without pasted code fences and no-break spaces. A valid file is never tidied: there they are content.
-    const tidy = tidyYaml(source);
-    if (tidy === source) throw error;
-    return parseExactly(tidy, kind);
+    const tidy = tidyYaml(text.source);
+    if (tidy === text.source) throw error;
+    return parseExactly(yamlTextOf(tidy), kind);
   }
 }
 
@@ -73,11 +87,9 @@ const isDeeperThan = (depth: number, value: unknown): boolean =>
   (depth === 0 || Object.values(value).some((item) => isDeeperThan(depth - 1, item)));
 
 function parseExactly<S extends z.ZodType>(
-  source: string,
+  { source, lines, document }: YamlText,
   { file, schema, code, published, aliases = [], explainUnknown, noteOn, exampleOf, withDefaults }: YamlKind<S>,
 ): z.output<S> {
-  const lines = new LineCounter();
-  const document = parseYamlSyntax(source, lines);
   const where = (offset: number): string => {
     const { line, col } = lines.linePos(offset);
     return `${file}:${line}:${col}`;
@@ -250,8 +262,7 @@ export function positionOfKey(
   aliases: readonly Alias[],
   parent: readonly string[] = [],
 ): string | undefined {
-  const lines = new LineCounter();
-  const document = parseYamlSyntax(source, lines);
+  const { lines, document } = yamlTextOf(source);
   if (document.errors.length > 0) return undefined;
   const names = keyNamesOf(aliases);
   const written = parent.reduce<unknown>(within, document.toJS());

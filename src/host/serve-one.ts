@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { storedJobOf } from '../config/run-file.ts';
+import { loadRun, storedJobOf } from '../config/run-file.ts';
 import { requireFreePort } from '../listener/port.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
@@ -9,7 +9,7 @@ import { openRun, type RunOrigin, releaseRun } from '../run/lifecycle/open-run.t
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
 import { requireBucket, WorkerPool, type WorkerPoolOptions } from '../run/merge-workers/pool.ts';
 import { readWorkersStatus, removeWorkersStatus } from '../run/merge-workers/status.ts';
-import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
+import { keyWarnings } from '../run/prepare/key-warnings.ts';
 import { refuseIfHosted } from '../run-folder/run-lock.ts';
 import { blobStoreUrlOf } from '../run-folder/stores.ts';
 import { readStoredSummary } from '../run-folder/summary-file.ts';
@@ -82,10 +82,10 @@ async function openWithWarnings(
   { source, islands, hasLocalIslands, emit }: HostRunOptions,
   hasMergeWorkers: boolean,
 ): ReturnType<typeof openRun> {
-  // Read first: the file may be in the folder of an earlier run, which opening renames.
-  const text = source.kind === 'file' ? runFileText(source.file) : undefined;
-  const opened = await openRun(source, islands, hasLocalIslands !== true, undefined, hasMergeWorkers);
-  if (text === undefined) return opened;
+  const origin = source.kind === 'file' ? { ...source, loaded: loadRun(source.loaded ?? source.file) } : source;
+  const opened = await openRun(origin, islands, hasLocalIslands !== true, undefined, hasMergeWorkers);
+  if (origin.kind !== 'file') return opened;
+  const { text } = origin.loaded;
   if ('awaits' in opened) {
     for (const sentence of keyWarnings(text, { job: opened.awaits })) emit({ kind: 'notice', sentence });
     return opened;

@@ -1,6 +1,6 @@
 import { mayHaveLabels } from '../config/classifier-job.ts';
 import { fetchModel } from '../config/model-chain.ts';
-import { type ReadRun, readRunFile, reread } from '../config/run-file.ts';
+import { type LoadedRun, loadRun, type RunFileSource, resolveAgain } from '../config/run-file.ts';
 import { hubNameOf, placeOfModel, resolveModelName } from '../hub/model.ts';
 import { HelioError } from '../util/errors.ts';
 import { findRun, isRunFolder } from './run-folder.ts';
@@ -29,11 +29,11 @@ function locate(runs: string, named: string): string {
 const withHub = ({ code, what, remedy }: HelioError): HelioError =>
   new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
 
-/** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
-export async function readRunFileAndBase(file: string, islands?: number): Promise<ReadRun> {
-  const run = readRunFile(file, islands);
+/** Like {@link loadRun}, but first downloads the base model, on which some defaults depend. */
+export async function readRunFileAndBase(file: RunFileSource, islands?: number): Promise<LoadedRun> {
+  const run = typeof file === 'string' ? loadRun(file, islands) : file;
   const { base } = run.job.model;
-  if (base === undefined) return run;
+  if (base === undefined) return run === file ? loadRun(run, islands) : run;
   await fetchModel(base, run.folder, undefined, mayHaveLabels(run.job));
-  return reread(run);
+  return resolveAgain(run, islands);
 }

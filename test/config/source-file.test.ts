@@ -1,7 +1,9 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import fs, { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, expect, it } from 'vitest';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
+import { OPERATIONS } from '../../src/api/operations.ts';
 import { readHomes } from '../../src/config/homes-file.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { readSource } from '../../src/config/source-file.ts';
@@ -36,4 +38,31 @@ it.each([
   expect(() => read('nowhere.yaml')).toThrow(
     expect.objectContaining({ code, message: expect.stringMatching(message) }),
   );
+});
+
+/** A run file whose reads are counted. @returns a function that gives the count */
+function countedRunFile(file: string, text: string): () => number {
+  writeFileSync(file, text);
+  const read = vi.spyOn(fs, 'readFileSync');
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    read.mockRestore();
+    syncBuiltinESMExports();
+  });
+  return () => read.mock.calls.filter(([each]) => each === file).length;
+}
+
+it('serve reads its run file once, also to warn of keys without effect', async () => {
+  const file = path.join(folder, 'served.yaml');
+  const reads = countedRunFile(file, 'model: { architecture: external }\nseed: 2\n');
+  const stop = new AbortController();
+  const events: { readonly kind: string }[] = [];
+  const emit = (event: { readonly kind: string }): void => {
+    events.push(event);
+    if (event.kind === 'awaits-model') stop.abort();
+  };
+  const context = { runs: path.join(folder, 'runs'), environment: {}, signal: stop.signal, emit, notify: () => {} };
+  await OPERATIONS.serve(file, { host: '127.0.0.1', port: 0, lan: false }, context);
+  expect(events).toContainEqual({ kind: 'notice', sentence: expect.stringMatching(/^seed has no effect/) });
+  expect(reads()).toBe(1);
 });

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { hostOptions, listenAddress, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
 import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
+import { loadRun } from '../../config/run-file.ts';
 import { tenantOfRun } from '../../host/auth/visitor.ts';
 import type { CommunitySettings } from '../../host/community/community.ts';
 import { RunHost } from '../../host/host.ts';
@@ -213,10 +214,11 @@ export async function serve(file: string | undefined, options: Options, context:
   const handOver = stopSignal(['SIGTERM']);
   const anyStop = AbortSignal.any([parentGone.signal, interrupt, handOver]);
   if (file === undefined && options.resume === undefined) return serveMany(options, context, anyStop);
-  const standby = options.standby === true ? await standBy(file, options, context, anyStop) : undefined;
+  const run = file === undefined ? undefined : loadRun(file);
+  const standby = options.standby === true ? await standBy(run, options, context, anyStop) : undefined;
   if (standby?.kind === 'stopped') return handOver.aborted ? 0 : 130;
   if (standby?.kind === 'over') return 0;
-  const source = standby?.source ?? runOriginOf(file, options, { ...context, notify: tell });
+  const source = standby?.source ?? runOriginOf(run, options, { ...context, notify: tell });
   if (source === 'finished') {
     await standby?.cluster?.end();
     return 0;

@@ -143,7 +143,7 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
   const all = { ...flags, ...(model !== undefined && { model }), ...(data !== undefined && { data }) };
   const named = overridesOf(all, written, assignments);
   for (const override of named) refuseReplaced(override, assignments);
-  const document = withOverrides(file, [...named, ...assignments]);
+  const document = withOverrides(file, written, [...named, ...assignments]);
   return { file: file ?? `${runNameOf(data?.[0] ?? '')}.yaml`, document };
 }
 

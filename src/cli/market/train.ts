@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { hostOptions, listenAddress, type ServeOptions } from '../../api/host-options.ts';
-import { readRunFile } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource, readRunFile } from '../../config/run-file.ts';
 import { hostRun } from '../../host/serve-one.ts';
 import { lastServed, readServed } from '../../listener/addresses.ts';
 import { requireReachable } from '../../market/agents/tenant/reachability.ts';
@@ -42,7 +42,7 @@ const STORE_TIMEOUT_S = 60;
 
 /** `train --on market`: hosts a run on this machine and rents its islands. */
 export async function trainOnMarket(
-  file: string | undefined,
+  file: RunFileSource | undefined,
   asked: OnMarket,
   context: CommandContext,
 ): Promise<number> {
@@ -55,7 +55,8 @@ export async function trainOnMarket(
       'Set the maximum cost in credits, such as --budget 20.',
     );
   const budgetMicro = parseCredits(options.budget);
-  requireRentable(readRunFile(folder === undefined ? file! : path.join(folder, 'run.yaml')).job);
+  const loaded = loadRun(file ?? path.join(folder!, 'run.yaml'));
+  requireRentable(loaded.job);
   const client = await openMarket(options, context);
   const { funds, key } = await client.mine();
   // Fail early. A resumed run may already have its credits in escrow.
@@ -109,7 +110,10 @@ export async function trainOnMarket(
   };
   const summary = await hostRun({
     ...hostOptions({ ...options, lan: false, lease: LEASE_S, storePatience: STORE_TIMEOUT_S }, at, context),
-    source: folder === undefined ? { kind: 'file', file: file!, runs: context.runs } : { kind: 'resume', folder },
+    source:
+      folder === undefined
+        ? { kind: 'file', file: loaded.file, loaded, runs: context.runs }
+        : { kind: 'resume', folder },
     islands: options.islands,
     rentsIslands: true,
     emit: (line) => {

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { SharedStores } from '../../api/host-options.ts';
-import { readRunFile } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import { Cluster } from '../../host/failover/cluster.ts';
 import { standByRun } from '../../host/failover/standby.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
@@ -20,7 +20,7 @@ export interface StandbyOutcome {
 
 /** Waits until the run's host process is gone. With `--store` and `--blobs`, it may be on another machine. */
 export async function standBy(
-  file: string | undefined,
+  file: RunFileSource | undefined,
   options: SharedStores & { readonly resume?: string },
   context: CommandContext,
   signal: AbortSignal,
@@ -28,7 +28,7 @@ export async function standBy(
   const { runs } = context;
   // A standby host takes over only the run that it was started for.
   const cluster = await joinCluster({ ...options, mostRuns: 0 }, context);
-  const name = file === undefined ? path.basename(options.resume!) : readRunFile(file).job.name;
+  const name = file === undefined ? path.basename(options.resume!) : loadRun(file).job.name;
   if (cluster === undefined) {
     const folder = file === undefined ? findRun(runs, options.resume!) : path.join(runs, name);
     if (isHosted(folder)) tell(`another process hosts ${name}; standing by to take over`);

@@ -4,7 +4,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { LocalTraining } from '../../api/train.ts';
 import { readDocument } from '../../config/overrides.ts';
-import { readRunFile } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import { newestRuns } from '../../run-folder/run-folder.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
@@ -22,7 +22,7 @@ const hashFileIn = (folder: string): string => path.join(folder, 'command.sha256
  *
  * @param folder the base of the run file's relative paths
  */
-export const commandHash = (file: string, folder: string, { islands, homes, torch }: LocalTraining): string =>
+export const commandHash = (file: RunFileSource, folder: string, { islands, homes, torch }: LocalTraining): string =>
   createHash('sha256')
     .update(JSON.stringify([folder, readDocument(file), islands, homes, torch], withSortedKeys))
     .digest('hex');
@@ -60,12 +60,12 @@ export function requireInterrupted(hash: string, runs: string): string {
 
 /** @returns the folder to resume, if the same command left it unfinished and the user agrees */
 export async function offerToResume(
-  file: string,
+  file: RunFileSource,
   hash: string,
   runs: string,
   ask: (question: string) => Promise<boolean>,
 ): Promise<string | undefined> {
-  const { name } = readRunFile(file).job;
+  const { name } = loadRun(file).job;
   const folder = path.join(runs, name);
   if (!wasLeftBy(hash, folder)) return undefined;
   return (await ask(`The run ${name} has these settings, and was interrupted. Resume it?`)) ? folder : undefined;

@@ -6,7 +6,7 @@ import { validationIntervalOf } from '../../config/defaults/validation-defaults.
 import { usesIslandPerDevice } from '../../config/draft.ts';
 import { keyLabel } from '../../config/key-names.ts';
 import type { ExplainedDefault } from '../../config/resolve.ts';
-import { reread } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
@@ -20,7 +20,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type MixturePlan, mixturePlanOf } from '../../run/data/mixture-results.ts';
-import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
+import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { noticesOf } from '../../run/prepare/notices.ts';
 import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
@@ -29,7 +29,7 @@ import { previewRecord, type RecordPreview } from '../../run/views/record-previe
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, integer } from '../../util/format.ts';
-import { runTrial, type TrialOptions } from './trial-run.ts';
+import { runTrial, type TrialMeasurements, type TrialOptions } from './trial-run.ts';
 
 /** The estimate that `train --dry-run` prints. */
 export interface Plan {
@@ -100,7 +100,7 @@ export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (
 
 /** @returns undefined if `options.signal` aborts */
 export async function planRun(
-  file: string,
+  file: RunFileSource,
   islands: number | undefined,
   options: Omit<TrialOptions, 'threads'> & {
     /** Chooses the engine for the prepared job, instead of `engineArguments`. */
@@ -110,11 +110,11 @@ export async function planRun(
   },
 ): Promise<Plan | undefined> {
   options.onStage?.('loading the model and preparing the data');
-  const run = await readRunFileAndBase(file);
-  const { job: read, folder } = reread(run, islands);
+  const run = loadRun(file);
+  const { job: read, folder } = await readRunFileAndBase(run, islands);
   refuseRl(read, 'The estimate of a dry run', 'Start the run: its first steps show the time that remains.');
-  const prepared = await withSettingLine(file, prepareRun(read, folder));
-  const { job, model, trainedCount, parameterCount, targets } = prepared;
+  const prepared = await withSettingLine(run.file, prepareRun(read, folder));
+  const { job, model } = prepared;
   const record = await previewRecord(prepared);
   if (record !== undefined) options.onRecord?.(record);
   const cores = availableParallelism();
@@ -122,75 +122,20 @@ export async function planRun(
   const engineArguments = (await options.selectEngine?.(job)) ?? options.engineArguments;
   const measured = await runTrial(prepared, { ...options, engineArguments, threads: threadsPerIsland });
   if (measured === undefined) return undefined;
-  const concurrency = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
-  const tokensPerStep = targets.perStep * job.islands;
-  const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
-  const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
-  // The planned islands are assumed to train on fast links.
-  const innerSteps = elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
-  const merging = { ...job.outer, innerSteps };
-  const timeOf = (steps: number): number => {
-    const rounds = roundsIn(steps, merging);
-    // A default interval covers the same steps however short the rounds are.
-    const counted = job.evaluation.maxTimeShare === undefined ? rounds : roundsIn(steps, job.outer);
-    const validations = 1 + Math.ceil(counted / validationIntervalOf(job, prepared.heldOutTokens));
-    const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
-    return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
-  };
-  const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
-  const totalSteps = Math.min(steps * job.islands, totalStepsOf(job));
-  const tokens = Math.round(totalSteps * targets.perStep);
-  const maxRounds = maxRoundsOf(job.outer, prepared.fragments) ?? Number.POSITIVE_INFINITY;
-  const rounds = Math.min(maxRounds, roundsIn(steps, merging));
-  const shortest = shortestRound(job.outer, innerSteps, steps, job.islands);
-  const shortRounds = shortest < innerSteps ? Math.min(maxRounds, Math.ceil(steps / shortest)) : rounds;
-  const merges = mergesIn(rounds, job);
-  const { upCodec } = job.outer;
-  const bothWays = roundTrafficBytes(job.outer, prepared.fragments);
-  const bytesPerMerge = Math.round((bothWays * rounds) / merges);
-  const timeS = timeOf(steps);
-  const waiting =
-    (job.islands - 1) *
-    prepared.fragments.reduce((limit, fragment) => Math.max(limit, codecFor(upCodec, fragment).mostBytes), 0);
-  const memoryPerIslandBytes = measured.islandMemoryBytes;
-  const coordinatorMemoryBytes = measured.coordinatorMemoryBytes + waiting;
-  const energy = estimateEnergy(
-    timeS * Math.min(cores, job.islands * threadsPerIsland),
-    job.energy.wattsPerCore,
-    job.energy.intensityGPerKWh,
-  );
+  const estimate = estimateOf(prepared, measured, cores, threadsPerIsland);
+  const memoryBytes = job.islands * estimate.memoryPerIslandBytes + estimate.coordinatorMemoryBytes;
   return {
     name: job.name,
     islands: job.islands,
-    parameters: parameterCount,
-    trainedParameters: trainedCount,
+    parameters: prepared.parameterCount,
+    trainedParameters: prepared.trainedCount,
     vocabularySize: isLanguage(model) ? model.vocabularySize : null,
     columns: prepared.readings,
     record,
-    totalSteps,
     outer: job.outer,
-    innerSteps,
-    tokens,
-    trainingTextTokens: targets.perEpoch,
-    mixture: mixturePlanOf(prepared, totalSteps),
-    memoryPerIslandBytes,
-    coordinatorMemoryBytes,
-    diskBytes:
-      job.islands * MAX_ISLAND_CHECKPOINTS * measured.islandCheckpointBytes +
-      (job.checkpoints.keep + 1) * measured.coordinatorCheckpointBytes +
-      measured.modelBytes,
-    merges,
-    bytesPerMerge,
-    bytesPerIsland: merges * bytesPerMerge,
-    maxBytesPerIsland: Math.max(merges, shortRounds) * bytesPerMerge,
+    ...estimate,
+    mixture: mixturePlanOf(prepared, estimate.totalSteps),
     bytesToBegin: downloadBytes(prepared),
-    bytesPerIslandDataParallel: 2 * 4 * trainedCount * steps,
-    tokensPerS: measured.tokensPerS,
-    threadsPerIsland,
-    timeS,
-    energyWh: energy.energyWh,
-    energyMethod: energy.energyMethod,
-    gCO2e: energy.gCO2e,
     chosen: prepared.chosen,
     defaults: [
       ...(islands !== undefined && usesIslandPerDevice(run.job)
@@ -199,11 +144,77 @@ export async function planRun(
       ...prepared.defaults!.map((each) => ({ ...each, key: keyLabel(each.key) })),
     ],
     warnings: [
-      ...keyWarnings(runFileText(file), prepared, 'local'),
+      ...keyWarnings(run.text, prepared, 'local'),
       ...hubWarnings(job),
-      ...warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),
+      ...warningsOf(prepared, estimate.tokens, memoryBytes, cores),
     ],
   };
+}
+
+/** Extrapolates a trial's measurements to the whole run. Pure. */
+function estimateOf(prepared: BuiltinRun, measured: TrialMeasurements, cores: number, threadsPerIsland: number) {
+  const { job, targets, fragments } = prepared;
+  const concurrency = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
+  // The planned islands are assumed to train on fast links.
+  const innerSteps = elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
+  const timeOf = (steps: number): number => durationS(prepared, measured, steps, innerSteps, concurrency);
+  const steps = plannedSteps(job.stop, targets.perStep * job.islands, timeOf);
+  const totalSteps = Math.min(steps * job.islands, totalStepsOf(job));
+  const timeS = timeOf(steps);
+  const updateBytes = fragments.reduce((max, each) => Math.max(max, codecFor(job.outer.upCodec, each).mostBytes), 0);
+  const { energyWh, energyMethod, gCO2e } = estimateEnergy(
+    timeS * Math.min(cores, job.islands * threadsPerIsland),
+    job.energy.wattsPerCore,
+    job.energy.intensityGPerKWh,
+  );
+  return {
+    totalSteps,
+    innerSteps,
+    tokens: Math.round(totalSteps * targets.perStep),
+    trainingTextTokens: targets.perEpoch,
+    memoryPerIslandBytes: measured.islandMemoryBytes,
+    coordinatorMemoryBytes: measured.coordinatorMemoryBytes + (job.islands - 1) * updateBytes,
+    diskBytes:
+      job.islands * MAX_ISLAND_CHECKPOINTS * measured.islandCheckpointBytes +
+      (job.checkpoints.keep + 1) * measured.coordinatorCheckpointBytes +
+      measured.modelBytes,
+    ...trafficOf(prepared, steps, innerSteps),
+    ...{ tokensPerS: measured.tokensPerS, threadsPerIsland, timeS, energyWh, energyMethod, gCO2e },
+  } satisfies Partial<Plan>;
+}
+
+/** The time for `steps` of each island, with merges and validations. @param concurrency islands that train at once */
+function durationS(
+  { job, targets, trainingTokens, heldOutTokens }: BuiltinRun,
+  measured: TrialMeasurements,
+  steps: number,
+  innerSteps: number,
+  concurrency: number,
+): number {
+  const tokensPerStep = targets.perStep * job.islands;
+  const validated = Math.min(1, targets.perEpoch / trainingTokens) * Math.min(heldOutTokens, job.evaluation.tokens);
+  const rounds = roundsIn(steps, { ...job.outer, innerSteps });
+  // A default interval covers the same steps however short the rounds are.
+  const counted = job.evaluation.maxTimeShare === undefined ? rounds : roundsIn(steps, job.outer);
+  const validations = 1 + Math.ceil(counted / validationIntervalOf(job, heldOutTokens));
+  const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
+  return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
+}
+
+function trafficOf({ job, fragments, trainedCount }: BuiltinRun, steps: number, innerSteps: number) {
+  const maxRounds = maxRoundsOf(job.outer, fragments) ?? Number.POSITIVE_INFINITY;
+  const rounds = Math.min(maxRounds, roundsIn(steps, { ...job.outer, innerSteps }));
+  const shortest = shortestRound(job.outer, innerSteps, steps, job.islands);
+  const shortRounds = shortest < innerSteps ? Math.min(maxRounds, Math.ceil(steps / shortest)) : rounds;
+  const merges = mergesIn(rounds, job);
+  const bytesPerMerge = Math.round((roundTrafficBytes(job.outer, fragments) * rounds) / merges);
+  return {
+    merges,
+    bytesPerMerge,
+    bytesPerIsland: merges * bytesPerMerge,
+    maxBytesPerIsland: Math.max(merges, shortRounds) * bytesPerMerge,
+    bytesPerIslandDataParallel: 2 * 4 * trainedCount * steps,
+  } satisfies Partial<Plan>;
 }
 
 /** An estimate needs no Hub login, but the run does. */

@@ -4,7 +4,7 @@ import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
-import { storeJob } from '../../config/run-file.ts';
+import { type LoadedRun, storeJob } from '../../config/run-file.ts';
 import { fetchHubModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -35,6 +35,8 @@ export type RunOrigin =
   | {
       readonly kind: 'file';
       readonly file: string;
+      /** Set if the caller has read the file. */
+      readonly loaded?: LoadedRun;
       readonly runs: string;
     }
   /** A parsed run file, whose relative paths start at `dataFolder`. */
@@ -83,7 +85,7 @@ export async function openRun(
   if (origin.kind === 'resume') return reopen(origin.folder, islands, preparer);
   const { job, folder: dataFolder } =
     origin.kind === 'file'
-      ? await readRunFileAndBase(origin.file, islands)
+      ? await readRunFileAndBase(origin.loaded ?? origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
   const asked = { ...withResolvedModel(job, dataFolder, origin.runs), islands: islands ?? job.islands };
   const { job: chosen, notices } = isOpen ? withOpenEncoding(asked) : { job: asked, notices: [] };

@@ -1,5 +1,5 @@
 import { ignoredKeyWarnings, type RunFacts } from '../../config/ignored-keys.ts';
-import { readSource } from '../../config/source-file.ts';
+import type { YamlText } from '../../formats/yaml-document.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { trainable } from '../../ml/tensor/parameters.ts';
 import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
@@ -16,14 +16,11 @@ export const knownRunOf = ({ job, model = null, targets }: KnownRun): KnownRun =
 
 /** Warns of the keys in the run file's text, `source`, that have no effect on the run that was prepared from it. */
 export function keyWarnings(
-  source: string,
+  source: string | YamlText,
   { job, model, targets }: KnownRun,
   place?: RunFacts['place'],
 ): readonly string[] {
   const trainedRoles = model ? new Set(trainable(parametersOf(model)).map(({ role }) => role)) : undefined;
-  return ignoredKeyWarnings(source, job, { place, trainedRoles, targetsPerStep: targets?.perStep });
+  const text = typeof source === 'string' ? source : source.source;
+  return ignoredKeyWarnings(text, job, { place, trainedRoles, targetsPerStep: targets?.perStep });
 }
-
-/** @throws HelioError HELIO-1001 if the file cannot be read */
-export const runFileText = (file: string): string =>
-  readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check the file name.' });

@@ -10,7 +10,7 @@ import { type BestModel, beatsLastModel, type EndedRun, type KeptModel } from '.
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { MeasureModel } from './measured-loss.ts';
 
-/** Whether the host has the last word, if it can measure: on a reference set, or where the islands' word is not enough. */
+/** Whether the host chooses by its own measurements: on a reference set, or if the islands' results are missing or in doubt. */
 function hostDecides(run: EndedRun, earlier: KeptModel | undefined): boolean {
   const { settings, state } = run;
   if (settings.evaluation.hasReference === true) return true;
@@ -50,9 +50,9 @@ export async function chooseResult(
     if (other.measured === undefined) break;
     if (isLower(lossOf(other), lossOf(best))) best = other;
   }
-  // In a public run, one island's word does not replace the last model.
-  const isOneWord = settings.open?.expectsOthers === true && earlier?.validated?.evaluators?.length === 1;
-  if (best.measured === undefined) return isOneWord ? first : (earlier ?? first);
+  // In a public run, one island's result is not enough to replace the last model.
+  const hasOneEvaluator = settings.open?.expectsOthers === true && earlier?.validated?.evaluators?.length === 1;
+  if (best.measured === undefined) return hasOneEvaluator ? first : (earlier ?? first);
   // A small rise may be noise in the validation data, so the owner gets both models, unless an island has concealed it.
   const isConcealed = state.lastLossMerges === state.merges && (1 + TOLERANCE) * (state.lastLoss ?? 0) < lossOf(first);
   const isClear = settings.evaluation.hasReference || isConcealed || FAR_FACTOR * lossOf(best) < lossOf(first);

@@ -113,6 +113,22 @@ describe('a run that diverges', () => {
     expect([w.state.divergence?.recovery, w.end?.status]).toEqual([undefined, 'failed']);
   });
 
+  it.each([
+    { validation: [6, 7, 6.5, 20], kept: { runStep: 0, loss: 6 }, recovery: undefined },
+    { validation: [6, 7, 5, 20], kept: { runStep: 100, loss: 5 }, recovery: 'impossible' },
+  ])('keeps no model that is worse than the initial one, with keepBest: $validation', ({ validation, ...expected }) => {
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
+    const { state } = world(validation, { settings: { divergence, keepsBest: true } }).run();
+    expect({ kept: state.divergence?.best, recovery: state.divergence?.recovery }).toMatchObject(expected);
+  });
+
+  it('keeps the initial model if its island leaves with a non-finite loss before any improvement', () => {
+    const w = world([6, 7], { islands: 1, settings: { keepsBest: true } }).run(4_000);
+    const reason = 'its training diverged (HELIO-2002); its log has the details';
+    const { state } = transition(w.options.settings, w.state, { kind: 'left', island: 'island-1', reason }, w.nowMs);
+    expect([w.state.divergence?.best?.loss, state.phase, state.divergence?.best?.loss]).toEqual([7, 'failed', 6]);
+  });
+
   it('is stopped when it collapses to below its initial loss', () => {
     expect(outcome([6, 3, 5.5], { training: [3, 3, 5.5] })).toEqual(['failed', 250]);
   });

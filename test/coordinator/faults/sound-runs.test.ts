@@ -1,9 +1,11 @@
 /** Runs without a faulty island. The reference is the same run without fault handling. */
 import { describe, expect, it } from 'vitest';
+import { runStepOf } from '../../../src/coordinator/core/state.ts';
 import { seeds } from '../../soak.ts';
 import type { Volunteer } from './fleets.ts';
 import { evaluate } from './network.ts';
 import { soundRun } from './outcomes.ts';
+import { STEPS } from './run-files.ts';
 import {
   between,
   dataOf,
@@ -57,6 +59,22 @@ describe.each([
     const { state, records } = await run({ ...file, keys: { checkpoints: { keepBest: true } } }, sites);
     const before = recordsOf({ records }, 'evaluation').filter(({ second }) => second < 8);
     expect(state.divergence!.best!.runStep).toBeGreaterThan(2 * before.at(-1)!.runStep);
+  });
+
+  it('keeps its best model when a site returns that has only measured much earlier ones', async () => {
+    let runStep = 0;
+    const fault = { reports: () => (runStep <= 200 ? 2.5 - runStep / 100 : 0.45 + runStep / 4_000) };
+    const returning = sound('cy', { fault, isThere: (second) => second < 3 || second >= 45 });
+    const { state, isEarlier } = await run(
+      { ...file, keys: { checkpoints: { keepBest: true } } },
+      [sound('ada', { fault }), sound('ben', { fault }), returning],
+      {
+        onSecond(each) {
+          runStep = runStepOf(each.state);
+        },
+      },
+    );
+    expect([state.divergence!.best!.loss, isEarlier]).toEqual([expect.closeTo(0.5, 2), true]);
   });
 });
 
@@ -145,6 +163,16 @@ it('does not stop early because a harder site has joined', async () => {
   ];
   const { second } = await run({ ...FEDERATED_LOOPS, keys: { stop: { patience: 3 } } }, sites);
   expect(second).toBeGreaterThan(25);
+});
+
+it.each([FEDERATION, FEDERATED_LOOPS])('does not stop early because an easier site has left', async (file) => {
+  let loss = 3;
+  const sites = [
+    sound('easy', { fault: { reports: () => 0.1 }, ...between(0, 8) }),
+    sound('hard', { fault: { reports: () => (loss *= 0.99) }, heldOut: dataOf(1, {}).heldOut }),
+  ];
+  const { state } = await run({ ...file, keys: { stop: { patience: 3 } } }, sites);
+  expect(runStepOf(state)).toBe(STEPS);
 });
 
 it("says so if a reference set that lacks a late site's data keeps that site out of the result", async () => {

@@ -144,10 +144,19 @@ function replaces(
 }
 
 function advance(tx: Transition, model: ValidatedModel, scores: readonly PairedScore[]): void {
-  changeWatch(tx, { best: model, fallback: blamesIslands(tx) ? fallbackAfter(tx, scores) : undefined });
+  changeWatch(tx, {
+    best: model,
+    fallback: blamesIslands(tx) ? fallbackAfter(tx, scores) : unbeatenInitial(tx, model),
+  });
   for (const each of scores)
     if (each.island === HOST) changeWatch(tx, { hostScore: atBaseline(each) });
     else changeConduct(tx, each.island, { score: atBaseline(each) });
+}
+
+/** With `checkpoints.keepBest`, the baseline can be worse than the initial model, which a diverged run then returns to. */
+function unbeatenInitial(tx: Transition, model: ValidatedModel): ValidatedModel | undefined {
+  const { best, fallback } = watchOf(tx);
+  return [best, fallback].find((each) => each?.merges === 0 && each.loss < model.loss);
 }
 
 /** One new evaluator may be wrong, and so may a split vote. The model that the others accepted is then kept too. */

@@ -42,9 +42,14 @@ export const failedRecoveries = ({ rollbacks = [], divergence }: RunState): read
     ({ skippedSteps, fromStep }) => skippedSteps !== undefined && fromStep >= (divergence?.best?.runStep ?? 0),
   );
 
+function returnToFallback(tx: Transition): void {
+  const { fallback } = watchOf(tx);
+  if (fallback !== undefined) changeWatch(tx, { best: fallback, fallback: undefined });
+}
+
 /**
  * Gives the verdict that the run has diverged.
- * @param since the merge counts of the models in which the accusers have found their lowest loss, and last no clear rise
+ * @param since merge counts: of the accusers' lowest loss, and of the last model in which they found no clear rise
  * @param accusers the islands that have measured the spike
  */
 export function declareSpike(
@@ -53,8 +58,7 @@ export function declareSpike(
   since: { readonly lowest: number; readonly passed: number },
   accusers: readonly string[],
 ): void {
-  const { best, fallback } = watchOf(tx);
-  if (fallback !== undefined && since.lowest < best!.merges) changeWatch(tx, { best: fallback, fallback: undefined });
+  if (since.lowest < (watchOf(tx).best?.merges ?? 0)) returnToFallback(tx);
   changeWatch(tx, { diverged, isFatal: true });
   const symptom = symptomOf(watchOf(tx));
   const isPublic = tx.settings.open?.expectsOthers === true;
@@ -84,8 +88,11 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
   if (countTraining(tx.state) > back.length) return;
   const declare = (blame: Blame): void =>
     changeWatch(tx, { diverged: { runStep: runStepOf(tx.state), loss: null }, isFatal: true, blame });
-  if (!blamesIslands(tx))
-    return failedIslands.length < Math.min(2, tx.state.islands.all.size) ? undefined : declare('run');
+  if (!blamesIslands(tx)) {
+    if (failedIslands.length < Math.min(2, tx.state.islands.all.size)) return;
+    if (watchOf(tx).fallback?.merges === 0) returnToFallback(tx);
+    return declare('run');
+  }
   const unchecked = namesOf(mergedSince(tx.state, high === undefined ? tx.state.lastLossMerges : (best?.merges ?? 0)));
   const failed = failedIslands.map((name) => tx.islandOf(name));
   // Newcomers cannot end a run that others have trained well.

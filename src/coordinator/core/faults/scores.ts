@@ -1,9 +1,10 @@
 import { reportedLoss } from '../../../protocol/messages.ts';
+import { trainingIslands } from '../schedule/schedule.ts';
 import type { Island, RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
 import { isPlausible, MAX_LOSS, TOLERANCE } from '../validation/evaluation-answers.ts';
 import type { Evaluation, PartAnswer } from '../validation/evaluation-state.ts';
-import { changeConduct, conductOf } from './conduct.ts';
+import { changeConduct, conductOf, validatesOwnData, watchOf } from './conduct.ts';
 import { isDiscarded } from './rollback.ts';
 import type { PartLosses, Score, ValidatedModel } from './state.ts';
 import { hasRisenClearly, type Vote } from './verdict.ts';
@@ -92,6 +93,19 @@ export function pairedWith(
 export const atBaseline = ({ score, parts }: PairedScore): Score =>
   parts === null ? score : { ...score, before: { merges: score.last.merges, loss: score.last.loss, parts } };
 
+/**
+ * A site that has missed the best model would credit a later one with all progress since its own last result, and outvote
+ * the sites that can compare the two. While one of those trains, its comparison starts anew, like a new site's.
+ */
+function sinceBaseline(tx: Transition, paired: PairedScore | undefined): PairedScore | undefined {
+  const { settings, state } = tx;
+  const { merges = 0 } = watchOf(tx).best ?? {};
+  if (paired === undefined || paired.score.before.merges >= merges) return paired;
+  if (settings.keepsBest !== true || !validatesOwnData(settings)) return paired;
+  const canCompare = trainingIslands(state).some((island) => scoreOf(state, island)?.before.merges === merges);
+  return canCompare ? { ...paired, score: atBaseline(paired) } : paired;
+}
+
 export const trainingLossOf = ({ progress }: Island): number | undefined =>
   (progress && reportedLoss(progress)) ?? undefined;
 
@@ -121,7 +135,7 @@ export function recordScores(tx: Transition, evaluation: Evaluation): readonly P
   return [...results].flatMap(([name, result]) => {
     const island = tx.islandOf(name);
     const measurement = { merges, runStep, ...result, trainingLoss: runStep > 0 ? trainingLossOf(island) : undefined };
-    const paired = pairedWith(tx.settings, name, scoreOf(tx.state, island), measurement);
+    const paired = sinceBaseline(tx, pairedWith(tx.settings, name, scoreOf(tx.state, island), measurement));
     changeConduct(tx, name, paired === undefined ? { overflowMerges: merges } : { score: paired.score });
     return paired ?? [];
   });
@@ -136,7 +150,7 @@ export function recordArrivalScore(tx: Transition, answer: IndexedAnswer): void 
   const known = scoreOf(tx.state, island);
   // Another result for the same model means that the evaluator's data or code have changed.
   const change = known?.last.merges === arrival.merges ? answer.lossSum / answer.tokens / known.last.loss : 1;
-  const paired =
-    result && pairedWith(tx.settings, island.name, Math.abs(change - 1) > TOLERANCE ? undefined : known, result);
+  const earlier = Math.abs(change - 1) > TOLERANCE ? undefined : known;
+  const paired = result && sinceBaseline(tx, pairedWith(tx.settings, island.name, earlier, result));
   changeConduct(tx, island.name, { arrival: undefined, ...(paired && { score: paired.score }) });
 }

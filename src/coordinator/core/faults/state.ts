@@ -113,7 +113,7 @@ export interface Divergence {
 export interface DivergenceWatch {
   /** The baseline: the last saved model that its evaluators found better than the one before. */
   readonly best?: ValidatedModel | undefined;
-  /** An earlier baseline, while `best` rests on one new evaluator or on a split vote. */
+  /** An earlier baseline, while `best` rests on one new evaluator or a split vote, or is worse than the initial model. */
   readonly fallback?: ValidatedModel | undefined;
   /** The host's results on a federation's reference validation set. */
   readonly hostScore?: Score | undefined;

@@ -25,7 +25,7 @@ export function suspend(tx: Transition, island: string, reason: string): void {
   if (has(suspended, island)) return;
   const { key, invitation } = tx.islandOf(island);
   const runStep = runStepOf(tx.state);
-  // The probation is as long as the undone training, and that again for each earlier fault on the invitation.
+  // The probation ends past the step of the spike: by the number of undone steps, for each fault on the invitation.
   const faults = 1 + suspensionsOf(tx.state).filter(([, each]) => each.invitation === invitation).length;
   const probationStep = runStep + faults * (runStep - (watchOf(tx).best?.runStep ?? 0));
   const wasAlone = islands.training.size === (has(islands.training, island) ? 1 : 0);

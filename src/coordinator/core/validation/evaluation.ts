@@ -74,7 +74,7 @@ function evaluatorsPerPart({ settings }: Transition, label: Evaluation['label'],
   if (open?.hasOwnValidation === true) return Math.min(able, MAX_LISTED);
   const decides = stop.loss !== undefined || stop.patience !== undefined;
   const comparable = evaluation.parts / (mixture?.sources.length ?? 1);
-  // One volunteer's word must neither end a public run nor be its result.
+  // In a public run, two islands must measure a loss that can stop the run, and the final one.
   if (open?.expectsOthers === true && (decides || label === 'after')) return 2;
   return ranksModels(settings) && comparable === 1 ? 2 : initialEvaluators(comparable, able, decides);
 }
@@ -248,8 +248,11 @@ function conclude(tx: Transition): void {
     const isCrossChecked = parts.every((part) => isConfirmed(part) || part.answers.length >= MIN_ISLANDS);
     tx.update({ lastValidation: { evaluators: [...names].slice(0, MAX_LISTED), isCrossChecked } });
   }
-  // The mean over more sites cannot be compared with the lowest so far, so early stopping counts anew.
-  const hasOtherSites = isBySite && tx.state.partTokens.reduce((sum, count) => sum + count, 0) < tokens;
+  // The mean over other sites cannot be compared with the lowest so far, so early stopping counts anew.
+  const { partTokens } = tx.state;
+  const hasOtherSites =
+    (validatesOwnData(tx.settings) && parts.length < partTokens.length) ||
+    (isBySite && partTokens.reduce((sum, count) => sum + count, 0) < tokens);
   tx.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),

@@ -248,7 +248,11 @@ def main() -> None:
     described = {
         "version": transformers.__version__,
         "encoders": [name for name in causal_types() if exclusion(name)],
-        "textClassifiers": sorted(modeling_auto.MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING_NAMES),
+        "otherTextClassifiers": sorted(
+            name
+            for name in modeling_auto.MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING_NAMES
+            if name not in {*causal_types(), *names} and exclusion(name) != "encoder-decoder"
+        ),
         "imageClassifiers": sorted(modeling_auto.MODEL_FOR_IMAGE_CLASSIFICATION_MAPPING_NAMES),
         "wrappers": {name: describe(name) for name in names if is_wrapper(name)},
         "types": {name: describe(name) for name in names if not is_wrapper(name)},

@@ -77,8 +77,8 @@ export const WRAPPERS: ReadonlyMap<string, Wrapper> = new Map(Object.entries(lib
 /** Encoders and encoder-decoders, of which the library can also build a causal variant. */
 export const ENCODER_TYPES: ReadonlySet<string> = new Set(library.encoders);
 
-/** The types that the library builds with a classification head, by what they read. */
+/** The bases of classifiers, by what they read. The library itself refuses a language model for which it has no head. */
 export const CLASSIFIER_TYPES: Readonly<Record<'text' | 'images', ReadonlySet<string>>> = {
-  text: new Set(library.textClassifiers),
+  text: new Set([...MODEL_TYPES.keys(), ...WRAPPERS.keys(), ...ENCODER_TYPES, ...library.otherTextClassifiers]),
   images: new Set(library.imageClassifiers),
 };

@@ -52,7 +52,7 @@ def safe_config(
             "HELIO-4006",
             f"The base model has the type {model_type}, which transformers {transformers.__version__} does "
             f"not build as {title}.",
-            f"Install the version of Heliotrope that the host has. {upgrade}",
+            f"Choose another model, or install the version of Heliotrope that the host has. {upgrade}",
         )
     kind = transformers.CONFIG_MAPPING[model_type]
     # The `model_type` of such a part selects any class of the library, and some of those download a model.

@@ -30,11 +30,13 @@ describe.skipIf(PYTHON === undefined)('a published checkpoint', () => {
     await expectPipeline(await trained(name, 'reviews.csv', 24), [file], 'text', texts);
   });
 
-  it.each(['microsoft/resnet-50', 'timm/resnet18.a1_in1k', 'facebook/dinov2-small'])(
-    '%s classifies images',
-    async (name) => {
-      const photos = ['blue/0.png', 'red/23.png'].map((each) => path.join(classifierFixture('photos'), each));
-      await expectPipeline(await trained(name, 'photos', 3), photos, 'image', photos);
-    },
-  );
+  it.each([
+    ['microsoft/resnet-50', 3],
+    ['timm/resnet18.a1_in1k', 16],
+    ['facebook/dinov2-small', 3],
+  ])('%s classifies images', async (name, steps) => {
+    const photos = ['blue/0.png', 'red/23.png'].map((each) => path.join(classifierFixture('photos'), each));
+    const predictions = await expectPipeline(await trained(name, 'photos', steps), photos, 'image', photos);
+    if (steps > 3) expect(predictions.map(({ prediction }) => prediction)).toEqual(['blue', 'red']);
+  });
 });

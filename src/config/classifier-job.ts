@@ -2,8 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { inputColumnsOf, TABLE_FILE, targetColumnOf } from '../data/labeled/columns.ts';
-import { openTable } from '../data/tables/table-parts.ts';
+import { inputColumnsOf, openUnknownTable, TABLE_FILE, targetColumnOf } from '../data/labeled/columns.ts';
 import { fieldsNamed, isClassification } from '../data/text/field-names.ts';
 import { layoutOfColumns } from '../data/text/record-columns.ts';
 import { namedData } from '../data-loading/data-access.ts';
@@ -46,17 +45,17 @@ export const mayHaveLabels = (job: Job): boolean =>
 
 /**
  * Whether a new run trains a classifier: its data are a table or images, or text with a label. A base that generates no
- * text takes any table, also a damaged one, whose reader then says what is wrong. The answer may become true
+ * text takes any table, also a damaged or missing one, whose reader then says what is wrong. The answer may become true
  * once the base and the data are downloaded.
  */
 export async function isClassifierRun(job: Job, folder: string): Promise<boolean> {
   if (job.model.base === undefined) return false;
   if (trainsClassifier(job)) return true;
-  const [first] = namesText(job) ? [] : (orUndefined(() => trustedFiles(job, folder)) ?? []);
-  if (first === undefined || !TABLE_FILE.test(first)) return false;
+  const files = namesText(job) ? [] : orUndefined(() => trustedFiles(job, folder));
+  if (files !== undefined && !TABLE_FILE.test(files[0] ?? '')) return false;
   const { input, isCausal } = baseKindOf(job.model.base, folder);
   if ((job.model.task ?? job.model.headOnly) !== undefined || (input !== undefined && isCausal === false)) return true;
-  const columns = (await columnsOfFile(first)) ?? [];
+  const columns = (await columnsOfFile(files?.[0] ?? '')) ?? [];
   const others = columns.filter((name) => name.toLowerCase() !== 'text');
   return isClassification(fieldsNamed(columns)) && layoutOfColumns(others) === undefined;
 }
@@ -78,7 +77,7 @@ export async function withLabeledData(job: Job, folder: string, input: Classifie
   if (!('paths' in data || 'table' in data)) return job;
   const files = trustedFiles(job, folder);
   const named = 'table' in data ? data : undefined;
-  const [part] = await openTable(files, named?.target ?? []);
+  const [part] = await openUnknownTable(files, named?.target ?? []);
   const target = named?.target ?? [targetColumnOf(part!, input)];
   const inputs =
     input === 'text'
@@ -100,9 +99,6 @@ export async function withLabeledData(job: Job, folder: string, input: Classifie
       ? [...entries]
       : [...found];
   const validation = data.validation && { validation: listed(data.validation, validationFiles(job, folder)) };
-  const { heldOut, private: isPrivate } = data;
-  return {
-    ...job,
-    data: { table: listed(data.paths, files), target, ...inputs, ...validation, heldOut, private: isPrivate },
-  };
+  const kept = { heldOut: data.heldOut, private: data.private, ...(data.classes && { classes: data.classes }) };
+  return { ...job, data: { table: listed(data.paths, files), target, ...inputs, ...validation, ...kept } };
 }

@@ -3,6 +3,7 @@
  * Conflicts are errors, in checks/. A test requires that every key of the schema is classified.
  */
 
+import { classOrderOf } from '../data/tables/labels.ts';
 import { columnFinder } from '../formats/cells.ts';
 import { targetUpdates } from '../outer/sampling.ts';
 import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
@@ -77,6 +78,12 @@ const BY_KIND: Rules = [
       model.classifier !== undefined &&
       !('table' in data && Object.keys(data.columns ?? {}).every((name) => columnFinder(data.target)(name) !== -1)),
     why: 'on a pretrained classifier, except for the type of its label',
+  },
+  {
+    names: ['data.classes'],
+    when: ({ data }) =>
+      !('table' in data && data.target.some((name) => classOrderOf(data.classes, name) !== undefined)),
+    why: 'because the run predicts none of its columns',
   },
   {
     names: ['data.numericEncoding'],

@@ -3,40 +3,33 @@ import path from 'node:path';
 import type { ExampleSet, Scaling } from '../data/examples.ts';
 import { isFolder } from '../data/images/listing.ts';
 import { planesReader } from '../data/images/load.ts';
-import type { ImageListing } from '../data/images/original-listing.ts';
 import { type ImageTransform, transformImage } from '../data/images/transform.ts';
 import {
   type InputColumns,
   type LabeledData,
-  openLabeledTable,
   type RawInput,
-  readLabeledFolders,
-  readLabeledIdx,
+  readLabeledImages,
   readLabeledTable,
 } from '../data/labeled/labeled-data.ts';
 import type { Labels } from '../data/labeled/labels.ts';
 import { type TextEncoding, textEncoderOf } from '../data/labeled/text-rows.ts';
 import { repeatedRowNotices } from '../data/repeated-rows.ts';
 import { classesIn, type NotedSplit, RowHashes, type SplitRule, splitByContent } from '../data/row-order.ts';
+import { openTable } from '../data/tables/table-parts.ts';
+import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
+import type { ImagePreparation } from './image-data.ts';
 
 export type ClassifierInput = InputColumns &
   (({ readonly kind: 'text' } & TextEncoding) | { readonly kind: 'images'; readonly transform: ImageTransform });
 
-export interface ClassifierPreparation {
+/** `scaling` is the checkpoint's, and empty for text. */
+export interface ClassifierPreparation extends Omit<ImagePreparation, 'kind' | 'format'> {
   readonly kind: 'classifier';
   readonly input: ClassifierInput;
   readonly labels: Labels;
-  readonly shape: readonly number[];
-  readonly outputs: number;
-  /** Of each color channel, from the checkpoint. Empty for text. */
-  readonly scaling: Scaling;
   /** For regression: how targets are scaled in training. Saved models predict in the original units. */
   readonly targetScaling?: Scaling;
-  readonly split?: SplitRule;
-  readonly listing?: ImageListing | undefined;
-  readonly trainingSha256?: string;
-  readonly validationSha256?: string;
 }
 
 export const imageCacheFolder = (): string => path.join(stateFolder(process.env), 'images');
@@ -44,31 +37,38 @@ export const imageCacheFolder = (): string => path.join(stateFolder(process.env)
 /** Reads the files of a run that has begun, or of a site. Sites may have class folders where the host has a table. */
 export async function readLabeled(
   files: readonly string[],
-  { input, labels, listing }: Pick<ClassifierPreparation, 'labels' | 'listing'> & { readonly input: InputColumns },
+  { input, labels, listing }: Pick<ClassifierPreparation, 'input' | 'labels' | 'listing'>,
 ): Promise<LabeledData> {
-  if (input.kind === 'images' && labels.task === 'classification') {
-    if (files.every(isFolder)) return readLabeledFolders(files, imageCacheFolder(), labels, listing);
-    if (input.columns.length === 0 && files.length === 2) return readLabeledIdx(files[0]!, files[1]!, labels);
-  }
-  return readLabeledTable(await openLabeledTable(files, input, labels), input, labels, imageCacheFolder());
+  const takesFolders = input.kind === 'images' && labels.task === 'classification';
+  if (input.columns.length === 0 || (takesFolders && files.every(isFolder)))
+    return readLabeledImages(files, imageCacheFolder(), labels, listing);
+  const targets = labels.layout.targets.map(({ name }) => name);
+  if (files.some(isFolder))
+    throw new HelioError(
+      'HELIO-1003',
+      `The run reads a table, and ${files.join(', ')} is none.`,
+      `Name a table with the columns ${[...input.columns, ...targets].join(', ')}.`,
+    );
+  return readLabeledTable(await openTable(files, targets.slice(0, 1)), input, labels, imageCacheFolder());
 }
 
-/** @param scaled false leaves pixels from 0 to 1 @returns the model's input for an example */
+/**
+ * @param scaled false leaves pixels from 0 to 1
+ * @returns the model's input for an example, and a text's number of tokens before truncation
+ */
 export async function inputEncoderOf(
   { input, scaling }: Pick<ClassifierPreparation, 'input' | 'scaling'>,
   scaled = true,
-): Promise<(raw: RawInput) => Float32Array> {
+): Promise<(raw: RawInput) => { readonly row: Float32Array; readonly tokens?: number }> {
   if (input.kind === 'text') {
     const encode = textEncoderOf(input);
-    return (raw) => encode('texts' in raw ? raw.texts : []).row;
+    return (raw) => encode('texts' in raw ? raw.texts : []);
   }
   const read = await planesReader();
-  return (raw) =>
-    transformImage(
-      'file' in raw ? read(raw.file) : 'planes' in raw ? raw.planes : [],
-      input.transform,
-      scaled ? scaling : null,
-    );
+  return (raw) => {
+    const planes = 'file' in raw ? read(raw.file) : 'planes' in raw ? raw.planes : [];
+    return { row: transformImage(planes, input.transform, scaled ? scaling : null) };
+  };
 }
 
 export function splitLabeled(data: LabeledData, share: number, rule: SplitRule | undefined): NotedSplit {
@@ -94,7 +94,7 @@ export async function readClassifierExamples(
   const encode = await inputEncoderOf(preparation, scaled);
   const split = splitLabeled(data, share, preparation.split);
   const { count, targets, outputs, imageFiles } = data;
-  const featuresOf = (row: number): Float32Array => encode(data.inputOf(row));
+  const featuresOf = (row: number): Float32Array => encode(data.inputOf(row)).row;
   return {
     ...split,
     ...(imageFiles && { imageFiles }),

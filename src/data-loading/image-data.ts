@@ -1,7 +1,6 @@
 /** Loads a job's images: class folders of PNG and JPEG files, or a pair of IDX files. */
-import { existsSync } from 'node:fs';
 import type { ExampleSet, Scaling } from '../data/examples.ts';
-import { readIdx } from '../data/images/idx.ts';
+import { numbered, readIdxPair } from '../data/images/idx.ts';
 import { type ImageFormat, readImageFolders } from '../data/images/image-folder.ts';
 import { isFolder } from '../data/images/listing.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
@@ -64,7 +63,7 @@ export async function readImages(
         // Each CNN stage halves the height and width.
         sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
       })
-    : { ...readIdxPair(files, given, size !== undefined), listing: undefined, imageFiles: undefined };
+    : { ...readIdxFiles(files, given, size !== undefined), listing: undefined, imageFiles: undefined };
   const { set, format } = read;
   const split = splitImages(set, request);
   return {
@@ -79,7 +78,6 @@ export async function readImages(
 }
 
 const productOf = (shape: readonly number[]): number => shape.reduce((product, side) => product * side, 1);
-const numbered = (count: number): readonly string[] => Array.from({ length: count }, (_, label) => String(label));
 
 /** Names of the classes, by label. */
 export const classesOf = ({ format, outputs }: ImagePreparation): readonly string[] =>
@@ -103,36 +101,12 @@ export function imageFormatOf({ format, shape, scaling, outputs }: ImagePreparat
   );
 }
 
-function readIdxPair(files: readonly string[], given: ImagePreparation | undefined, hasSize: boolean) {
-  const [images, labels] = files;
-  if (labels === undefined || files.some(isFolder)) {
-    const missing = files.find((file) => !existsSync(file));
-    throw new HelioError(
-      'HELIO-1003',
-      missing === undefined
-        ? `${files.join(' with ')} is neither a folder of images nor a pair of IDX files.`
-        : `${missing} does not exist.`,
-      'Pass a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
-    );
-  }
-  if (hasSize && given === undefined)
+function readIdxFiles(files: readonly string[], given: ImagePreparation | undefined, hasSize: boolean) {
+  const { set, classes, notices } = readIdxPair(files, given && classesOf(given));
+  if (given !== undefined) checkIdxShape(files[0]!, set.shape, given);
+  else if (hasSize)
     throw new HelioError('HELIO-1003', 'data.size is set, but IDX images cannot be resized.', 'Remove data.size.');
-  const set = readIdx(images!, labels);
-  if (given !== undefined) {
-    if (set.outputs > given.outputs)
-      throw new HelioError(
-        'HELIO-1003',
-        `${labels} has the label ${set.outputs - 1}, but the run has ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
-        "Remove those images, or add that class to the coordinator's data.",
-      );
-    checkIdxShape(images!, set.shape, given);
-  }
   const [channels, height, width] = set.shape as [number, number, number];
-  const classes = given?.format?.classes ?? numbered(set.outputs);
-  const meanings = classes.slice(0, 10).map((name, label) => `${label} is ${quoted(name)}`);
-  const notices = classes.some((name, label) => name !== String(label))
-    ? [`IDX labels index the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
-    : [];
   return { set, format: { channels, height, width, classes }, notices };
 }
 

@@ -215,15 +215,10 @@ async function examplesOf(
   share = heldOutShare(job),
 ) {
   const isClassifier = preparation.kind === 'classifier';
-  const {
-    set,
-    training,
-    validation,
-    imageFiles,
-    notices = [],
-  } = await (isClassifier
+  const found = await (isClassifier
     ? readClassifierExamples(preparation, files, share, scaled)
     : readExamples(job, files, preparation, share));
+  const { set, training, validation, imageFiles, notices = [] } = found;
   const read = { set, training, validation, imageFiles, notices };
   if (!scaled) return read;
   if (!isClassifier) applyScaling(set, preparation.scaling);

@@ -160,7 +160,8 @@ function measure(values: Float32Array | Float64Array, size: number, rows: Uint32
 }
 
 /** Scales features in place. */
-export const applyScaling = (set: ExampleSet, scaling: Scaling): void => scale(set.features, sizeOf(set), scaling);
+export const applyScaling = (set: Pick<ExampleSet, 'shape' | 'features'>, scaling: Scaling): void =>
+  scale(set.features, sizeOf(set), scaling);
 
 /** Scales regression targets in place. */
 export const applyTargetScaling = (set: ExampleSet, scaling: Scaling): void =>

@@ -83,7 +83,7 @@ function duplicates(names: readonly string[]): readonly string[] {
 
 /** Removes comments, trailing commas and a code fence. NaN and Infinity, which Python writes, become null. */
 function standardJson(text: string): string {
-  const token = /"|\/\/.*|^```.*|,(?=\s*[\]}])|NaN|-?Infinity/gm;
+  const token = /"|\/\/.*|^(?:```|[ \t]*#).*|,(?=\s*[\]}])|NaN|-?Infinity/gm;
   let [result, copied] = ['', 0];
   for (let match = token.exec(text); match !== null; match = token.exec(text)) {
     if (match[0] === '"') {

@@ -15,7 +15,8 @@ const YOUNG_GENERATION_BYTES = 192 * 2 ** 20;
 const JSON_COPIES = 4;
 /** Parsed JSON takes many times the memory of its text. */
 const MAX_JSON_BYTES = 2 ** 25;
-const JSON_START = /^\s*(?:(?:\[\s*)?\{\s*"|\[\s*\[\s*["\d-])/;
+/** An object or a matrix, also below lines of comments. */
+const JSON_START = /^\s*(?:(?:\/\/|#).*[\r\n]\s*){0,100}(?:(?:\[\s*)?\{\s*"|\[\s*\[\s*["\d-])/;
 
 export interface TableFileOptions extends TableOptions {
   /** Largest size after decompression, if the caller allows less than {@link TABLE_LIMITS}. */

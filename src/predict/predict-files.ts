@@ -2,6 +2,7 @@ import { existsSync, lstatSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { storedJobOf } from '../config/run-file.ts';
+import { TABLE_FILE } from '../data/labeled/columns.ts';
 import { namedData } from '../data-loading/data-access.ts';
 import type { ExamplePreparation } from '../data-loading/run-data.ts';
 import { openPredictor } from '../engine-choice/open-predictor.ts';
@@ -14,7 +15,6 @@ import { modelWarnings } from '../run-folder/model-checks.ts';
 import { readPreparationFile } from '../run-folder/preparation-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
-import { predictWithClassifier, readsTables } from './classifier-rows.ts';
 import { imageFiles, predictImages } from './image-rows.ts';
 import type { Predictions } from './predictions.ts';
 import { predictRows, tableFiles } from './table-rows.ts';
@@ -36,22 +36,25 @@ export async function predictFiles(
     const preparation = readPreparation(folder);
     const missing = data.find((place) => !existsSync(place));
     if (missing !== undefined) throw new HelioError('HELIO-1003', `${missing} does not exist.`, 'Check --data.');
-    const { files, notices } =
-      preparation.kind === 'table' || (preparation.kind === 'classifier' && readsTables(preparation, data))
-        ? { files: tableFiles(data), notices: [] }
-        : imageFiles(data);
+    const isTable = readsTables(preparation, data);
+    const { files, notices } = isTable ? { files: tableFiles(data), notices: [] } : imageFiles(data);
     const trainedOn = job === undefined ? [] : namedData(job).map((file) => path.resolve(folder, file));
     if (out !== undefined) checkOut(out, folder, [...files, ...trainedOn]);
-    const predictions = await (preparation.kind === 'table'
-      ? predictRows(files, preparation, predictor)
-      : preparation.kind === 'classifier'
-        ? predictWithClassifier(files, preparation, predictor)
-        : predictImages(files, preparation, predictor));
+    const predictions = await (preparation.kind === 'images' || (preparation.kind === 'classifier' && !isTable)
+      ? predictImages(files, preparation, predictor)
+      : predictRows(files, preparation, predictor));
     const warnings = await modelWarnings(folder);
     return withoutOverflows({ ...predictions, notices: [...warnings, ...notices, ...predictions.notices] });
   } finally {
     await predictor.release();
   }
+}
+
+/** A classifier that was trained on a table of paths also takes images. */
+function readsTables(preparation: ExamplePreparation, named: readonly string[]): boolean {
+  if (preparation.kind !== 'classifier') return preparation.kind === 'table';
+  const { kind, columns } = preparation.input;
+  return kind === 'text' || (columns.length > 0 && named.every((file) => TABLE_FILE.test(file)));
 }
 
 async function predictorOf(folder: string, job: Job | undefined, threads: number): Promise<ExamplePredictor> {

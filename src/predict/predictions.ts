@@ -1,4 +1,6 @@
 /** A model's predictions for new rows or images, and their two output formats. */
+import { outputLabelsOf } from '../data-loading/output-labels.ts';
+import type { ExamplePreparation } from '../data-loading/run-data.ts';
 import { sigmoid, softmax } from '../ml/inference/predictor.ts';
 
 export type InputCell = string | number | boolean | null;
@@ -31,6 +33,19 @@ const MS_PER_DAY = 86_400_000;
 /** Dates are trained as days since 1970. */
 const inOwnUnits = (value: number, isDate: boolean): number | string | null =>
   isDate ? (new Date(Math.round(value * 1_440) * (MS_PER_DAY / 1_440)).toJSON() as string | null) : rounded(value);
+
+export function taskOf(preparation: ExamplePreparation): Task {
+  const classes = outputLabelsOf(preparation).map(({ name }) => name);
+  if (preparation.kind === 'images') return { kind: 'classification', target: 'class', classes };
+  if (preparation.kind === 'classifier' && preparation.labels.task === 'multi-label')
+    return { kind: 'multi-label', classes };
+  const { targets } = (preparation.kind === 'table' ? preparation : preparation.labels).layout;
+  if (targets[0]?.kind === 'category') return { kind: 'classification', target: targets[0].name, classes };
+  return {
+    kind: 'regression',
+    targets: targets.map((column) => ({ name: column.name, isDate: column.kind === 'number' && column.date === true })),
+  };
+}
 
 export const predictedNames = (task: Task): readonly string[] =>
   task.kind === 'classification'

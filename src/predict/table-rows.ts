@@ -2,19 +2,20 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
 import { compareNames, IMAGE_EXTENSION, isFolder } from '../data/images/listing.ts';
+import { tableInputs } from '../data/labeled/labeled-data.ts';
 import { inputCount, readCategories } from '../data/tables/encode-rows.ts';
 import { encodeNewRows, type NewRows } from '../data/tables/index.ts';
 import { labelText, MISSING, UNKNOWN } from '../data/tables/labels.ts';
-import type { TableLayout } from '../data/tables/layout.ts';
 import { readNumberColumn } from '../data/tables/number-column.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
-import { listed, type TablePart } from '../data/tables/table-parts.ts';
+import { fileNotices, listed, openTable, type TablePart } from '../data/tables/table-parts.ts';
 import type { Preparation } from '../data-loading/preparation.ts';
 import { columnFinder } from '../formats/cells.ts';
 import { counted, quoted } from '../formats/problems.ts';
 import type { ExamplePredictor } from '../ml/inference/predictor.ts';
 import { HelioError } from '../util/errors.ts';
-import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
+import { distinctName, type InputCell, type PredictedRow, type Predictions, taskOf } from './predictions.ts';
+import { predictInputs } from './raw-inputs.ts';
 
 /** Matches table file names, except hidden files and Excel's lock files (`~$…`). */
 const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
@@ -36,9 +37,15 @@ export function tableFiles(named: readonly string[]): readonly string[] {
 /** @throws HelioError HELIO-1003 when a column is missing or a cell is invalid */
 export async function predictRows(
   files: readonly string[],
-  preparation: Preparation & { readonly kind: 'table' },
+  preparation: Preparation & { readonly kind: 'table' | 'classifier' },
   predictor: ExamplePredictor,
 ): Promise<Predictions> {
+  if (preparation.kind === 'classifier') {
+    const parts = await openTable(files, preparation.input.columns.slice(0, 1));
+    const { results, notices } = await predictInputs(tableInputs(parts, preparation.input), preparation, predictor);
+    const table = tableResults(parts, files.length > 1, (row) => results[row]!);
+    return { task: taskOf(preparation), ...table, notices: [...fileNotices(parts), ...notices, ...table.notices] };
+  }
   const encoded = await encodeNewRows(files, preparation);
   const { parts } = encoded;
   const { warnings, notices } = rowWarnings(encoded, preparation);
@@ -46,11 +53,11 @@ export async function predictRows(
     encodePiecewise({ ...encoded, shape: [encoded.width] }, preparation.piecewise).features,
   );
   const table = tableResults(parts, files.length > 1, (row) => ({ outputs: outputs[row], warning: warnings.get(row) }));
-  return { task: taskOf(preparation.layout), ...table, notices: [...encoded.notices, ...notices, ...table.notices] };
+  return { task: taskOf(preparation), ...table, notices: [...encoded.notices, ...notices, ...table.notices] };
 }
 
 /** The tables' own cells beside each row's result. */
-export function tableResults(
+function tableResults(
   parts: readonly TablePart[],
   hasFileColumn: boolean,
   resultOf: (row: number) => Omit<PredictedRow, 'input'>,
@@ -96,15 +103,6 @@ function joinHeaders(headers: readonly (readonly string[])[]) {
   return { names: [...names], spellings };
 }
 
-export function taskOf({ targets }: TableLayout): Task {
-  const [first] = targets;
-  if (first?.kind === 'category') return { kind: 'classification', target: first.name, classes: first.values };
-  return {
-    kind: 'regression',
-    targets: targets.map((column) => ({ name: column.name, isDate: column.kind === 'number' && column.date === true })),
-  };
-}
-
 /** Parquet has 64-bit integers, timestamps and nested values too. */
 function inputCell(cell: unknown): InputCell {
   if (typeof cell === 'string' || typeof cell === 'number' || typeof cell === 'boolean') return cell;
@@ -133,7 +131,7 @@ function rowWarnings(
   const farColumns: string[] = [];
   const outsideColumns: string[] = [];
   // A classifier that levels off still predicts the class at the edge of the range.
-  const checked = taskOf(layout).kind === 'regression' ? piecewise?.ranges : undefined;
+  const checked = layout.targets[0]?.kind !== 'category' ? piecewise?.ranges : undefined;
   const ranges = new Map(checked?.map((range) => [range.input, range]));
   let input = 0;
   for (const column of layout.features) {

@@ -176,7 +176,13 @@ function resultFacts(s: Summary): readonly Fact[] {
     { priority: 'essential', label: name, text, fit: 'wrap' },
     ...(second === null || s.accuracy === null
       ? []
-      : [{ priority: 'essential', label: second.name, text: `${second.before} → ${second.after}` } as const]),
+      : [
+          {
+            priority: 'essential',
+            label: second.name,
+            text: `${second.before} → ${second.after}${heldOutText(s)}`,
+          } as const,
+        ]),
     ...roundedBaseFacts(s),
     ...(s.metrics === undefined ? [] : [metricsFact(s.metrics)]),
     ...(s.tasks ?? []).map(
@@ -187,6 +193,13 @@ function resultFacts(s: Summary): readonly Fact[] {
     ),
     ...(note === undefined ? [] : [{ priority: 'optional', label: 'note', text: note, fit: 'wrap' } as const]),
   ];
+}
+
+/** Sites may hold out so few examples that an accuracy means little. */
+function heldOutText({ privateData, islandDetails, lossMeasuredBy, metrics }: Summary): string {
+  const atSites = islandDetails.reduce((sum, { measured }) => sum + (measured?.last.examples ?? 0), 0);
+  const examples = (!lossMeasuredBy?.host && atSites) || metrics?.examples;
+  return privateData && examples ? ` on ${count(examples, 'held-out example')}` : '';
 }
 
 /** Qualifies a final loss that was measured on a rounded base, while the saved model has the published one. */

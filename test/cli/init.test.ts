@@ -250,6 +250,14 @@ describe('init on labelled texts', () => {
   const sentence = (index: number): string => passage(index, 80).replace(/[^a-z]+/gi, ' ');
   const csv = (header: string, row: (index: number) => readonly unknown[]): string =>
     [header, ...Array.from({ length: 60 }, (_, index) => row(index).join())].join('\n');
+  function parquet(name: string): Uint8Array {
+    const rows = Array.from({ length: 30 }, (_, i) => i);
+    const columnData = [
+      { name, data: rows.map(sentence) },
+      { name: 'label', data: rows.map((i) => BigInt(i % 2)) },
+    ];
+    return new Uint8Array(parquetWriteBuffer({ columnData }));
+  }
   const REVIEWS = csv('text,label', (i) => [sentence(i), i % 2]);
   const REMARKS = csv('comment,age,class', (i) => [sentence(i), 20 + (i % 7) / 2, i % 2]);
   const BERT = { base: 'hf://answerdotai/ModernBERT-base' };
@@ -262,6 +270,12 @@ describe('init on labelled texts', () => {
       csv('premise,hypothesis,label', (i) => [sentence(i), sentence(i + 1), i % 3]),
       { text: ['premise', 'hypothesis'] },
     ],
+    ['a.jsonl', jsonLines((i) => ({ review: passage(i), sentiment: i % 2 })), { target: ['sentiment'] }],
+    ['a.jsonl', jsonLines((i) => ({ text: passage(i), labels: ['a', 'b'].slice(i % 2) })), { target: ['labels'] }],
+    ['a.csv', REVIEWS.replace(/.*\n/, ''), { text: ['column1'], target: ['column2'] }],
+    ['a.parquet', parquet('text'), { table: ['./a.parquet'], text: ['text'], target: ['label'] }],
+    ['a.parquet', parquet('content'), { text: ['content'], target: ['label'] }],
+    ['a.parquet', parquet('sentence'), { text: ['sentence'], target: ['label'] }],
     ['a.jsonl', jsonLines((i) => ({ text: passage(i), label: i % 2 })), { table: ['./a.jsonl'], text: ['text'] }],
   ])('fine-tunes an encoder (case %#)', async (name, content, data) => {
     const { job, printed } = await initIn(folderWith({ [name]: content }));

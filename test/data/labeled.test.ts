@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest';
 import { isClassifierRun, withLabeledData } from '../../src/config/classifier-job.ts';
 import { columnsOfFile } from '../../src/config/draft/inspect-file.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { inputColumnsOf, targetColumnOf } from '../../src/data/labeled/columns.ts';
+import { inputColumnsOf, openUnknownTable, targetColumnOf } from '../../src/data/labeled/columns.ts';
 import { checkClasses, readLabeledTable, tableInputs } from '../../src/data/labeled/labeled-data.ts';
 import { inferLabels, type LabelRequest, labelNames } from '../../src/data/labeled/labels.ts';
 import { openTable } from '../../src/data/tables/table-parts.ts';
@@ -16,7 +16,7 @@ let files = 0;
 async function read(content: string, request: Partial<LabelRequest> = {}, extension = 'csv') {
   const file = path.join(folder, `${files++}.${extension}`);
   writeFileSync(file, content);
-  const parts = await openTable([file], request.target ?? []);
+  const parts = await openUnknownTable([file], request.target ?? []);
   const target = request.target ?? [targetColumnOf(parts[0]!, 'text')];
   const columns = inputColumnsOf(parts[0]!, 'text', target);
   const labels = inferLabels(parts, { ...request, target });
@@ -48,6 +48,29 @@ describe('the columns of a classifier', () => {
       target: [target],
     });
   });
+
+  it.each([
+    ['words', ['up', 'down', 'up']],
+    ['class numbers', [1, 0, 1]],
+    ['quantities', [0.5, 1.25, 3.75]],
+  ])('are numbered in a table of %s without a header, whose first row is data', async (_, labels) => {
+    expect(await read(lines(3, (i) => `a fine film ${i},${labels[i]}`))).toMatchObject({
+      ...{ columns: ['column1'], target: ['column2'], texts: ['a fine film 0', 'a fine film 1', 'a fine film 2'] },
+      notices: expect.arrayContaining([expect.stringContaining('Found no header')]),
+    });
+  });
+
+  it('keep a header that is also the name of a class', async () => {
+    expect((await read('text,spam\nbuy it now,spam\nsee you soon,ham\n')).target).toEqual(['spam']);
+  });
+
+  it.each(['// exported, at last', '# exported\r\n  # "today"'])(
+    'are found in JSON Lines below %j',
+    async (comment) => {
+      const records = lines(2, (i) => JSON.stringify({ text: `# ${i} // x`, label: i }));
+      expect((await read(`${comment}\n${records}`, {}, 'jsonl')).texts).toEqual(['# 0 // x', '# 1 // x']);
+    },
+  );
 
   it('must be named if several could be the label', async () => {
     await expect(read('body,team,urgency\na fine film,a,b\na dull film,b,c\n')).rejects.toThrow(
@@ -88,6 +111,17 @@ describe('labels', () => {
   ])('are read from %s', async (_, label, task, names) => {
     const data = await read(`text,label\n${lines(60, (i) => `text ${i},${label(i)}`)}`);
     expect([data.task, data.names, data.texts.length]).toEqual([task, names, 60]);
+  });
+
+  it('keep the order of data.classes, which may list absent ones', async () => {
+    const classes = { Label: ['World', 'Sports', 'Business'], other: ['a'] };
+    const names = classes.Label;
+    expect(await read('text,label\nx,Business\ny,World\n', { classes })).toMatchObject({ names, targets: [2, 0] });
+    expect(await read('text,label\nx,"[""Sports""]"\n', { classes })).toMatchObject({ names, targets: [0, 1, 0] });
+    await expect(read('text,label\nx,Arts\ny,World\n', { classes })).rejects.toThrow(/line 2.*Arts/);
+    const numbers = Array.from({ length: 30 }, (_, i) => `${29 - i}`);
+    const numbered = await read(`text,label\n${lines(30, (i) => `x,${i}`)}`, { classes: { label: numbers } });
+    expect([numbered.task, numbered.targets]).toEqual(['classification', numbers.map(Number)]);
   });
 
   it('are the same from lists, joined names and columns of 0 and 1', async () => {
@@ -173,6 +207,12 @@ describe("a classifier's table", () => {
     const job = jobWith(write('empty.csv', ''));
     expect(await isClassifierRun(job, folder)).toBe(true);
     await expect(withLabeledData(job, folder, 'text')).rejects.toThrow(/The table .*empty\.csv/);
+  });
+
+  it('is blamed for its absence, not the encoder', async () => {
+    const job = jobWith('absent.csv');
+    expect(await isClassifierRun(job, folder)).toBe(true);
+    await expect(withLabeledData(job, folder, 'text')).rejects.toThrow(/absent\.csv.* matches no file/);
   });
 
   it('cannot have its label as input', async () => {

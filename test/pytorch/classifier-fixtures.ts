@@ -17,9 +17,11 @@ let folder: string | undefined;
 
 /**
  * The path of a tiny checkpoint that `transformers` wrote, or of its data: 150 reviews with `text` and `label` (bad, good,
- * mixed), and 72 photos in the folders blue, green and red. Tests must not change them.
+ * mixed), and 72 photos in the folders blue, green and red. The transparent image hides red. Tests must not change them.
  */
-export function classifierFixture(name: 'bert' | 'llama' | 'resnet' | 'vit' | 'reviews.csv' | 'photos'): string {
+export function classifierFixture(
+  name: 'bert' | 'llama' | 'resnet' | 'vit' | 'reviews.csv' | 'photos' | 'transparent.png',
+): string {
   if (folder === undefined) {
     folder = scratch();
     python('classifier_checkpoints.py', [folder]);

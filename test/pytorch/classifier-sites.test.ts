@@ -52,6 +52,9 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier on several machin
       );
     const stranger = await join('stranger', { blue: 'blue', red: 'crimson' }, 2);
     expect([stranger.status, stranger.stderr]).toEqual([2, expect.stringMatching(/crimson.*blue.*green.*red/s)]);
+    const own = copyPhotos(path.join(homeOf('north'), 'photos'), { blue: 'blue', green: 'green' }, 2, 11);
+    const review = await runWarm(['site', 'review', ...joinAs('north').slice(1, 4), '--data', own], homeOf('north'));
+    expect(review.stdout, review.stderr).toMatch(/your data +22 examples.*No images of 1 of the 3 classes: "red"/s);
     const sites = await Promise.all([
       join('north', { blue: 'blue', green: 'green' }, 2),
       join('east', { green: 'Green', red: 'red' }, 13),

@@ -61,6 +61,7 @@ def write_data(folder):
         for i in range(24):
             pixels = noise.normal(color, 30, (30 + i, 60 - i, 3)).clip(0, 255).astype(np.uint8)
             Image.fromarray(pixels).save(folder / "photos" / name / f"{i}.png")
+    Image.new("RGBA", (40, 30), (*COLORS["red"], 0)).save(folder / "transparent.png")
 
 
 torch.manual_seed(1)

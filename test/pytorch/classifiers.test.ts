@@ -1,4 +1,4 @@
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { runWarm, scratch } from '../e2e/command.ts';
@@ -30,9 +30,10 @@ const photos = () => ['blue/0.png', 'green/23.png', 'red/7.png'].map((name) => p
 
 describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
   it.each(['bert', 'llama'] as const)('follows from %s and a table with text and label', async (base) => {
+    const classes = { label: ['mixed', 'good', 'bad'] };
     const { model, summary, stderr } = await trainClassifier(folder, base, {
       model: fixture(base),
-      data: fixture('reviews.csv'),
+      data: base === 'bert' ? { paths: fixture('reviews.csv'), classes } : fixture('reviews.csv'),
       inner: { learningRate: 0.02 },
       stop: { steps: 40 },
     });
@@ -41,8 +42,30 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
     const predictions = await expectPipeline(model, [texts()], 'text', TEXTS);
     expect(predictions.slice(0, 2).map(({ prediction }) => prediction)).toEqual(['good', 'bad']);
     if (base === 'llama') return;
+    const { id2label } = JSON.parse(readFileSync(path.join(model, 'config.json'), 'utf8'));
+    expect(id2label).toEqual({ 0: 'mixed', 1: 'good', 2: 'bad' });
+    expect((await runWarm(['runs', 'share', model], folder)).stdout).toMatch(/every value of .*"label" \(3\)/);
     expect((await runWarm(['export', model], folder)).stdout).toContain('pipeline("text-classification", model=');
     expect((await runWarm(['export', model, '--format', 'peft'], folder)).stderr).toMatch(/adapters\s+are\s+merged/);
+  });
+
+  it("validates on a folder's val split, and reads every row of tables without a header", async () => {
+    const splits = { train: reviews().slice(0, 120), val: reviews().slice(120, 141), test: reviews().slice(141) };
+    for (const [split, rows] of Object.entries(splits)) {
+      mkdirSync(path.join(folder, 'splits', split), { recursive: true });
+      table(
+        `splits/${split}/a.jsonl`,
+        rows.map(([text, label]) => ({ text, label })),
+      );
+      writeFileSync(path.join(folder, `${split}.csv`), rows.join('\n'));
+    }
+    for (const [name, data] of Object.entries({
+      split: 'splits',
+      bare: { paths: 'train.csv', validation: 'val.csv' },
+    })) {
+      const { summary } = await trainClassifier(folder, name, { model: fixture('bert'), data, stop: { steps: 2 } });
+      expect(summary.metrics).toMatchObject({ examples: 21 });
+    }
   });
 
   it('predicts a number from a pair of texts, in the original units', async () => {
@@ -85,15 +108,21 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
 
   it('trains all weights of a convolutional model on two islands, and keeps its batch statistics', async () => {
     const data = path.join(folder, 'photos');
-    cpSync(fixture('photos'), data, { recursive: true });
-    writeFileSync(path.join(data, 'red/cut.png'), readFileSync(photos()[2]!).subarray(0, 200));
+    cpSync(fixture('photos'), path.join(data, 'train'), { recursive: true });
+    for (const name of ['blue/1.png', 'green/1.png', 'red/1.png', 'red/2.png']) {
+      cpSync(path.join(data, 'train', name), path.join(data, 'val', name));
+      rmSync(path.join(data, 'train', name));
+    }
+    cpSync(photos()[0]!, path.join(data, 'test/unknown/0.png'));
+    writeFileSync(path.join(data, 'train/red/cut.png'), readFileSync(photos()[2]!).subarray(0, 200));
     const { model, summary, stderr } = await trainClassifier(folder, 'resnet', {
       ...{ model: fixture('resnet'), data, islands: 2 },
       ...{ inner: { learningRate: 0.01 }, stop: { steps: 20 } },
     });
     expect(stderr).toMatch(/Skipped 1 .*cut\.png/s);
-    expect(summary.metrics).toMatchObject({ accuracy: 1 });
-    await expectPipeline(model, photos(), 'image', photos());
+    expect(summary.metrics).toMatchObject({ accuracy: 1, examples: 4 });
+    const images = [...photos(), fixture('transparent.png')];
+    expect((await expectPipeline(model, images, 'image', images)).at(-1)!.prediction).toBe('red');
     const [before, after] = [tensorsOf(fixture('resnet')), tensorsOf(model)];
     const unchanged = [...before.keys()].filter((name) => before.get(name) === after.get(name));
     expect(unchanged).toEqual([...before.keys()].filter((name) => /running_/.test(name)));

@@ -35,6 +35,12 @@ it('says the result of a fine-tune on one machine, and what to do next', () => {
   ]);
 });
 
+it("gives the number of held-out examples behind a federation's accuracy", () => {
+  const site = (examples: number) => ({ measured: { before: null, last: { loss: 0.1, accuracy: 1, examples } } });
+  const run = { perplexity: null, accuracy: { before: 0.5, after: 1 }, islandDetails: [site(2), site(5)] };
+  expect(summaryOf({ ...run, privateData: true }).lines.join('\n')).toMatch(/accuracy .* on 7 held-out examples/);
+});
+
 it('shows the whole prompt if the rows allow it', () => {
   const shown = (words: number): string => {
     const prompt = `${'word '.repeat(words)}end`;

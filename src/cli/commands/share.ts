@@ -68,11 +68,12 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   return 0;
 }
 
-/** The category columns of a run on a table, with their number of values. The model needs those values to read new rows. */
+/** The category columns and labels of a run, with their number of values. The model needs those values. */
 function categoryColumns(folder: string): readonly string[] {
   const preparation = readPreparationFile(folder);
-  if (preparation?.kind !== 'table') return [];
-  return [...preparation.layout.features, ...preparation.layout.targets].flatMap((column) =>
+  if (preparation?.kind !== 'table' && preparation?.kind !== 'classifier') return [];
+  const { layout } = preparation.kind === 'table' ? preparation : preparation.labels;
+  return [...layout.features, ...layout.targets].flatMap((column) =>
     column.kind === 'category' ? [`${JSON.stringify(column.name)} (${column.values.length})`] : [],
   );
 }

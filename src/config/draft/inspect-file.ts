@@ -57,13 +57,8 @@ export async function columnsOfFile(file: string): Promise<readonly string[] | u
     if (/\.([ct]sv|xlsx|json)$/.test(name)) return (await readTableFile(file, { source })).header;
     if (!/\.(jsonl|ndjson)$/.test(name)) return undefined;
     const head = await readHead(file, (each) => each.includes(10, 8) || each.length >= MAX_RECORD_BYTES);
-    const first = orUndefined(() =>
-      JSON.parse(
-        decodeText(head, source)
-          .text.trim()
-          .split(/[\r\n]/)[0]!,
-      ),
-    );
+    const { text } = decodeText(head, source);
+    const first = orUndefined(() => JSON.parse(text.trim().split(/[\r\n]/)[0]!));
     return first && !Array.isArray(first) ? Object.keys(first) : (await readTableFile(file, { source })).header;
   } catch {
     // The file's reader reports why.

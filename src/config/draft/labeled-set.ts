@@ -1,8 +1,8 @@
 /** Recognizes the data sets from which a pretrained classifier can learn, and finds their columns. */
-import { inputColumnsOf, targetColumnOf } from '../../data/labeled/columns.ts';
+import { inputColumnsOf, openUnknownTable, targetColumnOf } from '../../data/labeled/columns.ts';
 import { inferLabels } from '../../data/labeled/labels.ts';
 import { inferLayout } from '../../data/tables/infer-layout.ts';
-import { openTable, type TablePart } from '../../data/tables/table-parts.ts';
+import type { TablePart } from '../../data/tables/table-parts.ts';
 import { fieldsNamed, isClassification } from '../../data/text/field-names.ts';
 import { foldName } from '../../formats/cells.ts';
 import { orUndefined } from '../../util/attempt.ts';
@@ -28,7 +28,7 @@ export async function labeledColumnsOf(
 ): Promise<LabeledColumns | undefined> {
   if (set.kind !== 'table' && !(await isLabeledText(set))) return undefined;
   const targets = named === undefined ? [] : [named];
-  const parts = await openTable(set.files, targets);
+  const parts = await openUnknownTable(set.files, targets);
   const part = parts[0]!;
   const input = orUndefined(() => inputColumnsOf(part, 'images', targets)) === undefined ? 'text' : 'images';
   const find = (): LabeledColumns => {

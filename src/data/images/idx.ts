@@ -1,7 +1,9 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
+import { quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ExampleSet } from '../examples.ts';
+import { isFolder } from './listing.ts';
 
 /** Images and labels in the IDX format of MNIST (yann.lecun.com/exdb/mnist), plain or gzipped. */
 
@@ -22,6 +24,42 @@ export function readIdx(imageFile: string, labelFile: string): ExampleSet {
     throw invalidIdx(labelFile, `it has ${labels.shape.join(' × ')} labels for ${count} images`);
   const outputs = labels.data.reduce((max, label) => Math.max(max, label), 0) + 1;
   return { ...images, targets: BigInt64Array.from(labels.data, BigInt), outputs };
+}
+
+/** The names of classes that have only their labels. */
+export const numbered = (count: number): readonly string[] =>
+  Array.from({ length: count }, (_, label) => String(label));
+
+/**
+ * Reads images that are not in class folders.
+ * @param known the classes of a run that has begun
+ * @throws HelioError HELIO-1003 unless the files are two IDX files, and for a label that the run lacks
+ */
+export function readIdxPair(files: readonly string[], known?: readonly string[]) {
+  const [images, labels] = files;
+  if (labels === undefined || files.some(isFolder)) {
+    const missing = files.find((file) => !existsSync(file));
+    throw new HelioError(
+      'HELIO-1003',
+      missing === undefined
+        ? `${files.join(' with ')} is neither a folder of images nor a pair of IDX files.`
+        : `${missing} does not exist.`,
+      'Pass a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
+    );
+  }
+  const set = readIdx(images!, labels);
+  const classes = known ?? numbered(set.outputs);
+  if (set.outputs > classes.length)
+    throw new HelioError(
+      'HELIO-1003',
+      `${labels} has the label ${set.outputs - 1}, but the run has ${classes.length} classes, 0 to ${classes.length - 1}.`,
+      "Remove those images, or add that class to the coordinator's data.",
+    );
+  const meanings = classes.slice(0, 10).map((name, label) => `${label} is ${quoted(name)}`);
+  const notices = classes.some((name, label) => name !== String(label))
+    ? [`IDX labels index the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
+    : [];
+  return { set, classes, notices };
 }
 
 /** Reads images without labels. @throws HelioError see {@link readIdx} */

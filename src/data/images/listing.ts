@@ -129,7 +129,7 @@ export function findClassRoot(
   named: string,
   purpose: 'train' | 'test',
   isClass: (name: string) => boolean = () => false,
-): { readonly root: string; readonly notices: readonly string[] } {
+): { readonly root: string; readonly validation?: string | undefined; readonly notices: readonly string[] } {
   let root = named;
   for (let depth = 0; depth < MAX_WRAPPERS; depth++) {
     const names = subfoldersOf(root);
@@ -147,7 +147,8 @@ export function findClassRoot(
     if (chosen !== undefined) {
       const hint = purpose === 'train' ? ' `heliotrope eval RUN --data FOLDER` measures the model on those.' : '';
       const notice = `Read the subfolder ${JSON.stringify(chosen)} only, not ${unused.join(', ')}.${hint}`;
-      return { root: path.join(root, chosen), notices: [notice] };
+      const other = parents.find((name) => name !== chosen && VALIDATION.test(name));
+      return { root: path.join(root, chosen), validation: other && path.join(root, other), notices: [notice] };
     }
     if (names.every((name) => isSplitName(name) && !isClass(name)))
       throw new HelioError(

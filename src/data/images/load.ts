@@ -73,8 +73,8 @@ export async function loadImage(
 
 /**
  * Like {@link loadImage}, at the image's own size.
- * @param isPretrained also counts the images whose pixels `transformers` would read differently: its `convert('RGB')`
- *   ignores alpha, and clips 16-bit gray at 255
+ * @param isPretrained ignores alpha, as `transformers` does. That also clips 16-bit gray at 255, which would turn most
+ *   X-rays white, so those are scaled and reported.
  */
 export async function decodePlanes(
   file: string,
@@ -91,7 +91,7 @@ export async function decodePlanes(
     throw error;
   });
   if (rgba === undefined) return 'damaged';
-  const { planes, isTransparent } = planesOf(rgba, header);
+  const { planes, isTransparent } = planesOf(rgba, header, isPretrained);
   if (header.orientation !== 1) tally.add('Rotated {image} by the Exif orientation');
   if (header.isCmyk) tally.add('Converted {image} from CMYK to RGB');
   if (header.is16Bit)
@@ -100,23 +100,25 @@ export async function decodePlanes(
         ? 'Reduced {image} from 16 to 8 bits, which leaves them almost black (no value exceeds 4,095; rescale them first)'
         : 'Reduced {image} from 16 to 8 bits',
     );
-  if (isTransparent) tally.add('Put {image} with transparency on a white background');
-  if (isPretrained && (isTransparent || (header.is16Bit && planes.length === 1)))
+  if (isTransparent)
     tally.add(
-      '`transformers.pipeline` would read {image} with transparency or 16 bits differently: give it opaque 8-bit copies',
-      file,
+      isPretrained
+        ? 'Ignored the transparency of {image}, as transformers does. If a drawing shows only through it, put it on a background'
+        : 'Put {image} with transparency on a white background',
     );
+  if (isPretrained && header.is16Bit && planes.length === 1)
+    tally.add('`transformers.pipeline` would clip {16-bit image} to white: give it 8-bit copies', file);
   return planes;
 }
 
-/** A synchronous {@link decodePlanes} for files that were usable before. It throws HELIO-1003 if one no longer is. */
+/** A synchronous {@link decodePlanes} for a pretrained model. It throws HELIO-1003 if a file is no longer usable. */
 export async function planesReader(): Promise<(file: string) => readonly Plane[]> {
   const decode = await loadDecoders();
   return (file) => {
     const opened = open(file);
     const planes =
       typeof opened !== 'string' &&
-      orUndefined(() => planesOf(decode(opened.bytes, opened.header), opened.header).planes);
+      orUndefined(() => planesOf(decode(opened.bytes, opened.header), opened.header, true).planes);
     if (planes) return planes;
     throw new HelioError(
       'HELIO-1003',

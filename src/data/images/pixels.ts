@@ -10,15 +10,18 @@ export interface Plane {
 /**
  * Red, green and blue of an RGBA image over a white background (`Image.alpha_composite`), upright according to its Exif
  * orientation (`ImageOps.exif_transpose`). An image without color has one plane.
+ * @param ignoresAlpha keeps the stored color of transparent pixels instead (`convert('RGB')`)
  */
 export function planesOf(
   rgba: ArrayLike<number>,
   stored: { readonly width: number; readonly height: number; readonly orientation: number },
+  ignoresAlpha = false,
 ): { readonly planes: readonly Plane[]; readonly isTransparent: boolean } {
   let [hasColor, isTransparent] = [false, false];
   for (let at = 0; at < rgba.length; at += 4) {
     if (rgba[at + 3] !== 255) isTransparent = true;
-    if (rgba[at + 3] !== 0 && (rgba[at] !== rgba[at + 1] || rgba[at] !== rgba[at + 2])) hasColor = true;
+    if ((ignoresAlpha || rgba[at + 3] !== 0) && (rgba[at] !== rgba[at + 1] || rgba[at] !== rgba[at + 2]))
+      hasColor = true;
   }
   const { height, width } = uprightSize(stored);
   const [first, right, down] = stridesOf(stored.orientation, stored.width, stored.height);
@@ -27,7 +30,7 @@ export function planesOf(
     for (let y = 0; y < height; y++)
       for (let x = 0; x < width; x++) {
         const at = 4 * (first + x * right + y * down);
-        const alpha = rgba[at + 3]!;
+        const alpha = ignoresAlpha ? 255 : rgba[at + 3]!;
         const value = rgba[at + channel]!;
         data[y * width + x] = alpha === 255 ? value : Math.round((value * alpha) / 255) + 255 - alpha;
       }

@@ -1,7 +1,7 @@
 /** Chooses the columns of a table that hold a classifier's input and its label, unless the run file names them. */
 import { IMAGE_EXTENSION } from '../images/listing.ts';
-import { foldField } from '../record-fields.ts';
-import { listed, type TablePart, unusable } from '../tables/table-parts.ts';
+import { listed, openTable, type TablePart, unusable } from '../tables/table-parts.ts';
+import { columnAmong } from '../text/field-advice.ts';
 import { CLASSIFIED_TEXTS, LABELS } from '../text/field-names.ts';
 
 const TARGETS = [...LABELS, 'target', 'category', 'topic', 'outcome', 'y', 'score', 'rating'];
@@ -18,12 +18,18 @@ const SAMPLE_ROWS = 200;
 
 export const TABLE_FILE = /\.([ct]sv|xlsx|parquet|jsonl?|ndjson)(\.gz|\.zst)?$/i;
 
-/** The first of the names that the table has, as it spells it. */
-const named = (header: readonly string[], names: readonly string[]): string | undefined =>
-  names.flatMap((name) => header.filter((column) => foldField(column) === foldField(name)))[0];
-
-/** The cells of a column as text. A missing cell is empty. */
-export const cellText = (cell: unknown): string => (cell instanceof Date ? cell.toISOString() : String(cell ?? ''));
+/**
+ * Opens a table whose columns may not be named yet. A row of words looks like a header, so the first row counts as data
+ * if it has no usual name, and has a path, a fraction, or a label that recurs below it.
+ */
+export async function openUnknownTable(files: readonly string[], targets: readonly string[]) {
+  const parts = await openTable(files, targets);
+  const { header, column } = parts[0]!;
+  const isNamed = targets.length > 0 || columnAmong(header, [...TARGETS, ...CLASSIFIED_TEXTS]) !== undefined;
+  const isCell = (name: string): boolean =>
+    IMAGE_EXTENSION.test(name) || /^-?\d+\.\d+$/.test(name) || column(name)!.some((cell) => String(cell) === name);
+  return isNamed || !header.some(isCell) ? parts : openTable(files, ['column1']);
+}
 
 const sampleOf = (part: TablePart, name: string): readonly string[] =>
   part
@@ -36,7 +42,7 @@ const sampleOf = (part: TablePart, name: string): readonly string[] =>
  * @throws HelioError HELIO-1003 if no column fits
  */
 export function inputColumnsOf(part: TablePart, input: 'text' | 'images', targets: readonly string[]): string[] {
-  const header = part.header.filter((name) => named([name], targets) === undefined);
+  const header = part.header.filter((name) => columnAmong([name], targets) === undefined);
   const found = input === 'text' ? textColumns(part, header) : imageColumns(part, header);
   if (found.length > 0) return found;
   const otherModel =
@@ -51,9 +57,11 @@ export function inputColumnsOf(part: TablePart, input: 'text' | 'images', target
 }
 
 function textColumns(part: TablePart, header: readonly string[]): string[] {
-  const pair = PAIRS.map((names) => names.map((name) => named(header, [name]))).find((both) => both.every(Boolean));
+  const pair = PAIRS.map((names) => names.map((name) => columnAmong(header, [name]))).find((both) =>
+    both.every(Boolean),
+  );
   if (pair !== undefined) return pair as string[];
-  const usual = named(header, CLASSIFIED_TEXTS);
+  const usual = columnAmong(header, CLASSIFIED_TEXTS);
   if (usual !== undefined) return [usual];
   // Scripts without spaces have long cells outside ASCII.
   const isProse = (cell: string): boolean => /\p{L}.*\s.*\p{L}|[^\0-\x7f]{4}/su.test(cell.slice(0, 1_000));
@@ -72,7 +80,7 @@ const imageColumns = (part: TablePart, header: readonly string[]): string[] =>
 
 /** @throws HelioError HELIO-1003 unless a column has the name of a label, or only one is left beside the input */
 export function targetColumnOf(part: TablePart, input: 'text' | 'images'): string {
-  const usual = named(part.header, TARGETS);
+  const usual = columnAmong(part.header, TARGETS);
   if (usual !== undefined) return usual;
   const inputs = inputColumnsOf(part, input, []);
   const others = part.header.filter((name) => !inputs.includes(name) && !part.unnamed.includes(name));

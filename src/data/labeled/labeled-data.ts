@@ -3,20 +3,21 @@ import path from 'node:path';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ExampleSet } from '../examples.ts';
-import { readIdx } from '../images/idx.ts';
+import { readIdxPair } from '../images/idx.ts';
 import { labelClassFolders, listClassFolders } from '../images/image-folder.ts';
 import { isFolder } from '../images/listing.ts';
 import { type ImageListing, listingOf } from '../images/original-listing.ts';
 import type { Plane } from '../images/pixels.ts';
 import { Tally } from '../images/tally.ts';
 import { findUsableImages } from '../images/usable-images.ts';
+import { labelText } from '../tables/labels.ts';
 import { locate } from '../tables/number-column.ts';
-import { fileNotices, listed, openTable, requireColumn, type TablePart } from '../tables/table-parts.ts';
-import { cellText } from './columns.ts';
+import { fileNotices, listed, requireColumn, type TablePart } from '../tables/table-parts.ts';
 import { encodeLabels, type Labels, labelNames, labelsNamed } from './labels.ts';
 
-/** One or two texts, the path of an image, or the pixels of an IDX file. */
-export type RawInput = { readonly texts: readonly string[] } | { readonly file: string } | { readonly planes: Plane[] };
+/** The path of an image, or its pixels. */
+export type ImageInput = { readonly file: string } | { readonly planes: readonly Plane[] };
+export type RawInput = ImageInput | { readonly texts: readonly string[] };
 
 export interface LabeledData extends Pick<ExampleSet, 'count' | 'targets' | 'outputs'> {
   readonly labels: Labels;
@@ -49,7 +50,7 @@ export function tableInputs(parts: readonly TablePart[], { kind, columns }: Inpu
             ? 'Name a column of strings in data.text.'
             : 'Save the images as files, and list their paths.',
         );
-      const texts = cells.map((column) => cellText(column[row]).trim());
+      const texts = cells.map((column) => labelText(column[row]));
       if (texts.every((text) => text === '')) return undefined;
       return kind === 'text' ? { texts } : { file: path.resolve(path.dirname(part.file), portable(texts[0]!)) };
     });
@@ -78,14 +79,8 @@ export async function readLabeledTable(
   const files = inputs.flatMap((each) => ('file' in each ? [each.file] : []));
   const images = input.kind === 'images' ? await findUsableImages(files, cache) : undefined;
   const used = [...filled.keys()].filter((i) => images?.hashes[i] !== null);
-  const skipped = [
-    ...emptyNotices(
-      parts,
-      input,
-      labeled.filter((row) => all[row] === undefined),
-    ),
-    ...(images?.notices ?? []),
-  ];
+  const empty = labeled.filter((row) => all[row] === undefined);
+  const skipped = [...emptyNotices(parts, input, empty), ...(images?.notices ?? [])];
   if (used.length === 0)
     throw new HelioError(
       'HELIO-1003',
@@ -143,29 +138,18 @@ export function checkClasses({ labels, targets, notices }: LabeledData): readonl
   ].filter((notice) => notice !== false);
 }
 
-/** The tables of a run that has begun, or of one of its sites. */
-export async function openLabeledTable(files: readonly string[], input: InputColumns, labels: Labels) {
-  if (input.columns.length === 0 || files.some(isFolder))
-    throw new HelioError(
-      'HELIO-1003',
-      `The run reads ${input.columns.length === 0 ? 'class folders of images' : 'a table'}, and ${files.join(', ')} is none.`,
-      input.columns.length === 0
-        ? 'Name a folder with one subfolder of PNG or JPEG images for each class.'
-        : `Name a table with the columns ${[...input.columns, ...labels.layout.targets.map(({ name }) => name)].join(', ')}.`,
-    );
-  return openTable(files, [labels.layout.targets[0]!.name]);
-}
-
 /**
+ * @param folders class folders, or the IDX files of images and of their labels
  * @param known the labels of a run that has begun
  * @param listing the files that it began with
  */
-export async function readLabeledFolders(
+export async function readLabeledImages(
   folders: readonly string[],
   cache: string,
   known?: Labels,
   listing?: ImageListing,
 ): Promise<LabeledData> {
+  if (!folders.every(isFolder)) return readLabeledIdx(folders, known);
   const [tally, knownClasses] = [new Tally(), known && labelNames(known)];
   const found = listClassFolders(folders, knownClasses, listing, tally);
   const { hashes, notices } = await findUsableImages(
@@ -198,23 +182,14 @@ export function idxPlanes({ shape, features }: Pick<ExampleSet, 'shape' | 'featu
   });
 }
 
-/** @throws HelioError HELIO-1003 for a label that the run lacks */
-export function readLabeledIdx(images: string, labelFile: string, known?: Labels): LabeledData {
-  const set = readIdx(images, labelFile);
-  const labels =
-    known ??
-    labelsNamed(
-      'classification',
-      'class',
-      Array.from({ length: set.outputs }, (_, i) => `${i}`),
-    );
-  const outputs = labelNames(labels).length;
-  if (set.outputs > outputs)
-    throw new HelioError(
-      'HELIO-1003',
-      `${labelFile} has the label ${quoted(set.outputs - 1)}, but the run has ${outputs} classes, 0 to ${outputs - 1}.`,
-      "Remove those images, or add that class to the host's data.",
-    );
-  const contentOf = (row: number): string => idxPlanes(set, row)[0]!.data.join();
-  return { ...set, labels, outputs, inputOf: (row) => ({ planes: idxPlanes(set, row) }), contentOf, notices: [] };
+function readLabeledIdx(files: readonly string[], known: Labels | undefined): LabeledData {
+  const { set, classes, notices } = readIdxPair(files, known && labelNames(known));
+  return {
+    ...set,
+    labels: known ?? labelsNamed('classification', 'class', classes),
+    outputs: classes.length,
+    inputOf: (row) => ({ planes: idxPlanes(set, row) }),
+    contentOf: (row) => idxPlanes(set, row)[0]!.data.join(),
+    notices,
+  };
 }

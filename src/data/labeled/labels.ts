@@ -6,7 +6,7 @@ import type { PredictionTask } from '../examples.ts';
 import { type EncodedTargets, encodeTargets, unknownValue } from '../tables/encode-rows.ts';
 import { isNamedId, mayBeIdentifier } from '../tables/identifiers.ts';
 import { inferTargets, MAX_CATEGORIES, type TableRequest } from '../tables/infer-layout.ts';
-import { labelIndexer, labelsOf, labelText, UNKNOWN } from '../tables/labels.ts';
+import { classOrderOf, labelIndexer, labelsOf, labelText, UNKNOWN } from '../tables/labels.ts';
 import type { Column, TableLayout } from '../tables/layout.ts';
 import { listed, requireColumn, type TablePart, unusable } from '../tables/table-parts.ts';
 
@@ -16,7 +16,7 @@ export interface Labels {
   readonly layout: TableLayout;
 }
 
-export type LabelRequest = Pick<TableRequest, 'target' | 'columns' | 'decimal' | 'dateOrder' | 'private'> & {
+export type LabelRequest = Omit<TableRequest, 'heldOut' | 'task'> & {
   readonly task?: PredictionTask | 'auto' | undefined;
 };
 
@@ -30,9 +30,6 @@ export const labelsNamed = (task: PredictionTask, name: string, values: readonly
   task,
   layout: { version: 2, features: [], targets: [{ name, kind: 'category', values }] },
 });
-
-const cellsOf = (parts: readonly TablePart[], name: string): readonly unknown[] =>
-  parts.flatMap((part) => requireColumn(part, name));
 
 const isList = (cell: unknown): boolean => Array.isArray(cell) || /^\[.*\]$/s.test(labelText(cell));
 
@@ -64,32 +61,23 @@ export function inferLabels(
   request: LabelRequest,
 ): Labels & { notices: readonly string[] } {
   const { target, task = 'auto' } = request;
-  const { file, header } = parts[0]!;
-  const absent = target.find((name) => parts[0]!.column(name) === undefined);
-  if (absent !== undefined)
-    throw unusable(file, `it has no column ${absent} to predict; it has ${listed(header, 20)}`, 'Correct data.target.');
-  const given = cellsOf(parts, target[0]!).filter((cell) => Array.isArray(cell) || !isMissing(cell));
+  const [{ file }, order] = [parts[0]!, classOrderOf(request.classes, target[0]!)];
+  const cells = parts.flatMap((part) => part.column(target[0]!) ?? []);
+  const given = cells.filter((cell) => Array.isArray(cell) || !isMissing(cell));
   const hasLists =
-    task === 'multi-label' || (task === 'auto' && given.length > 0 && (given.every(isList) || given.some(isNameList)));
-  if (target.length === 1 && hasLists) return listLabels(file, target[0]!, given);
-  if (target.length === 1 && task === 'auto' && request.private !== true) refuseIds(file, target[0]!, given);
+    given.length > 0 &&
+    (task === 'multi-label' || (task === 'auto' && (given.every(isList) || given.some(isNameList))));
+  if (target.length === 1 && hasLists) return listLabels(file, target[0]!, given, order);
+  if (target.length === 1 && task === 'auto' && !request.private && !order) refuseIds(file, target[0]!, given);
   const { layout, notices } = inferTargets(parts, { ...request, task: task === 'multi-label' ? 'regression' : task });
-  if (layout.targets[0]!.kind === 'category')
-    return {
-      task: 'classification',
-      layout,
-      notices: [...notices, ...joinedLabelNotices(layout.targets[0]!), ...unlabeledNotices(layout.targets[0]!)],
-    };
+  const [first] = layout.targets;
+  if (first?.kind === 'category')
+    return { task: 'classification', layout, notices: [...notices, ...classNotices(first)] };
   const numbers = encodeTargets(parts, layout).targets as Float64Array;
   if (target.length === 1 && task === 'auto' && numbers.length >= MIN_ID_ROWS && mayBeIdentifier(target[0]!, numbers))
-    return {
-      task: 'regression',
-      layout,
-      notices: [
-        ...notices,
-        `${target[0]} has another whole number in every row, such as ${numbers[0]}. If these are IDs, name the column of the labels in data.target.`,
-      ],
-    };
+    notices.push(
+      `${target[0]} has another whole number in every row, such as ${numbers[0]}. If these are IDs, name the column of the labels in data.target.`,
+    );
   const areFlags = target.length > 1 && numbers.every((x) => x === 0 || x === 1);
   if (task === 'multi-label' && !areFlags)
     throw unusable(file, `${listed(target)} have values other than 0 and 1`, 'Correct them, or remove model.task.');
@@ -98,7 +86,7 @@ export function inferLabels(
     : { task: 'regression', layout, notices };
 }
 
-function listLabels(file: string, name: string, cells: readonly unknown[]): ReturnType<typeof inferLabels> {
+function listLabels(file: string, name: string, cells: readonly unknown[], order?: readonly string[]) {
   if (cells.some(holdsRecords))
     throw unusable(
       file,
@@ -106,7 +94,7 @@ function listLabels(file: string, name: string, cells: readonly unknown[]): Retu
       'List only the names of the labels, as in ["a", "b"].',
     );
   const lists = cells.map(itemsOf);
-  const values = labelsOf(lists.flat(), false).map((label) => label.name);
+  const values = order ?? labelsOf(lists.flat(), false).map((label) => label.name);
   const areFlags = lists.some((list) => new Set(list).size < list.length) && values.join() === '0,1';
   if (values.length >= 2 && values.length <= MAX_CATEGORIES && !areFlags)
     return { ...labelsNamed('multi-label', name, values), notices: [] };
@@ -137,8 +125,12 @@ function refuseIds(file: string, name: string, cells: readonly unknown[]): void 
   );
 }
 
-/** Warns of classes such as "sports;politics" beside "sports". */
-function joinedLabelNotices({ name, values }: Column & { readonly kind: 'category' }): readonly string[] {
+/** Warns of classes such as "sports;politics" beside "sports", and of -1, with which GLUE marks unlabeled rows. */
+function classNotices({ name, values }: Column & { readonly kind: 'category' }): readonly string[] {
+  if (values.length > 2 && values.every((value, i) => value === `${i - 1}`))
+    return [
+      `-1 in ${name} is taken as a class. If it marks rows without a label, remove those rows or empty their cells.`,
+    ];
   const joined = values.find(
     (each) => itemsOf(each).length > 1 && itemsOf(each).every((item) => values.includes(item)),
   );
@@ -146,12 +138,6 @@ function joinedLabelNotices({ name, values }: Column & { readonly kind: 'categor
     ? []
     : [`${quoted(joined)} in ${name} is taken as one class. If rows have several labels, set model.task: multi-label.`];
 }
-
-/** Data sets such as GLUE and SNLI number their classes from 0, and mark rows without a label as -1. */
-const unlabeledNotices = ({ name, values }: Column & { readonly kind: 'category' }): readonly string[] =>
-  values.length > 2 && values.every((value, i) => value === `${i - 1}`)
-    ? [`-1 in ${name} is taken as a class. If it marks rows without a label, remove those rows or empty their cells.`]
-    : [];
 
 /** An empty list is a row without any of the labels. @throws HelioError HELIO-1003 with the line of an unknown label */
 export function encodeLabels(parts: readonly TablePart[], { task, layout }: Labels): EncodedTargets {
@@ -162,11 +148,8 @@ export function encodeLabels(parts: readonly TablePart[], { task, layout }: Labe
     if (encoded.targets.every((x) => x === 0 || x === 1)) return encoded;
     throw unusable(parts[0]!.file, 'its label columns have values other than 0 and 1', 'Correct them.');
   }
-  const [cells, indexOf, outputs] = [
-    cellsOf(parts, column.name),
-    labelIndexer(column.values, false, true),
-    column.values.length,
-  ];
+  const cells = parts.flatMap((part) => requireColumn(part, column.name));
+  const [indexOf, outputs] = [labelIndexer(column.values, false, true), column.values.length];
   const targets = new Float64Array(cells.length * outputs);
   for (const [row, cell] of cells.entries())
     for (const item of itemsOf(cell)) {

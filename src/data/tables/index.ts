@@ -83,6 +83,6 @@ export async function encodeNewRows(
   });
   const rows = Array.from({ length: count }, (_, row) => row);
   const { features, width, imputed, notices } = encodeFeatures(parts, { ...layout, features: filled }, rows, 'accept');
-  applyScaling({ count, shape: [width], features, targets: new Float64Array(), outputs: 0 }, scaling);
+  applyScaling({ shape: [width], features }, scaling);
   return { count, features, width, imputed, parts, notices: [...fileNotices(parts), ...notices] };
 }

@@ -5,7 +5,7 @@ import type { NotedSplit, SplitRule } from '../row-order.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
 import { encodeTargets } from './encode-rows.ts';
 import { isNamedId, isPostalCode, mayBeIdentifier, numericIdentifier, textIdentifier } from './identifiers.ts';
-import { isMissingLabel, type Label, labelsOf } from './labels.ts';
+import { classOrderOf, isMissingLabel, type Label, labelsOf } from './labels.ts';
 import type { Column, TableFormat, TableLayout } from './layout.ts';
 import { checkNumbers } from './number-column.ts';
 import { splitTable } from './split-table.ts';
@@ -20,6 +20,8 @@ export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'>
   readonly task?: 'classification' | 'regression' | 'auto' | undefined;
   /** A list of the feature columns, or a map from column name to type in which `*` stands for all other columns. */
   readonly columns?: readonly string[] | Readonly<Record<string, ColumnType>> | undefined;
+  /** By column: its classes, in the order of their indexes. */
+  readonly classes?: Readonly<Record<string, readonly string[]>> | undefined;
   /** Fraction of rows held out for validation. They are excluded from the means that impute missing values. */
   readonly heldOut: number;
   /** Default: rows are held out by position. */
@@ -68,15 +70,12 @@ interface Decision {
   readonly isIdLike?: boolean;
 }
 
-/** @throws HelioError HELIO-1003 if a named column does not exist, a value is invalid, or there is nothing to learn */
-export function inferLayout(parts: readonly TablePart[], request: TableRequest): InferredLayout {
-  const { header, separator, decimalMark, dateOrder: evidentOrder } = parts[0]!;
+/** Resolves the columns that the request names, and decides how its targets are read. */
+function decideTargets(parts: readonly TablePart[], request: Omit<TableRequest, 'heldOut'>) {
+  const { header, separator } = parts[0]!;
   const files = listed(parts.map(({ file }) => file));
   const { decimal, dateOrder } = request;
-  const format = {
-    ...(decimal === undefined ? {} : { decimal, separator }),
-    ...(dateOrder === undefined ? {} : { dateOrder }),
-  };
+  const format = { ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
   const context = { parts, files, format, keepsConstants: request.private === true || header.length === 2 };
   const find = columnFinder(header);
   const resolve = (name: string, purpose: string, key: string): string => {
@@ -86,17 +85,24 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
     const columns = `${listed(header, MAX_LISTED_COLUMNS)}${last}`;
     throw unusable(files, `it has no column ${name} ${purpose}; it has ${columns}`, `Correct ${key}.`);
   };
-  const targetNames = new Set(request.target.map((name) => resolve(name, 'to predict', 'data.target')));
+  const names = new Set(request.target.map((name) => resolve(name, 'to predict', 'data.target')));
   const { types, others } = declaredTypes(request.columns, (name) => resolve(name, 'for data.columns', 'data.columns'));
+  const targets = [...names].map((name) => decideTarget(context, name, types.get(name), request, names.size));
+  return { context, types, others, targets };
+}
 
-  const targets = [...targetNames].map((name) =>
-    decideTarget(context, name, types.get(name), request.task, targetNames.size),
-  );
+/** @throws HelioError HELIO-1003 if a named column does not exist, a value is invalid, or there is nothing to learn */
+export function inferLayout(parts: readonly TablePart[], request: TableRequest): InferredLayout {
+  const { header, separator, decimalMark, dateOrder: evidentOrder } = parts[0]!;
+  const { decimal, dateOrder } = request;
+  const { context, types, others, targets } = decideTargets(parts, request);
+  const { files, format } = context;
+  const targetNames = targets.map(({ reading }) => reading.name);
   // 1 for the rows that have a target.
   const use = new Uint8Array(parts.reduce((sum, part) => sum + part.rowCount, 0));
   for (let row = 0; row < use.length; row++) if (targets.every(({ hasValue }) => hasValue(row))) use[row] = 1;
   const kept = use.reduce((sum, used) => sum + used, 0);
-  if (kept === 0) throw unusable(files, `no row has all of ${listed([...targetNames])}`, 'Correct data.target.');
+  if (kept === 0) throw unusable(files, `no row has all of ${listed(targetNames)}`, 'Correct data.target.');
 
   const byName = new Map<string, Decision>(targets.map((target) => [target.reading.name, target]));
   const decisions = header.map(
@@ -170,17 +176,10 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
 }
 
 /** The layout of a table's targets alone, for a model that reads a text or an image. Throws like {@link inferLayout}. */
-export function inferTargets(
-  parts: readonly TablePart[],
-  { target, task, columns, decimal, dateOrder }: Omit<TableRequest, 'heldOut'>,
-): Pick<InferredLayout, 'layout' | 'notices'> {
-  const { header, separator } = parts[0]!;
-  const format = { ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
-  const context = { parts, files: listed(parts.map(({ file }) => file)), format, keepsConstants: false };
-  const names = new Set(target.map((name) => header[columnFinder(header)(name)]!));
-  const { types } = declaredTypes(columns, (name) => header[columnFinder(header)(name)] ?? name);
-  const decisions = [...names].map((name) => decideTarget(context, name, types.get(name), task, names.size));
-  const layout = { version: 2, format, features: [], targets: decisions.flatMap(({ columns }) => columns) } as const;
+export function inferTargets(parts: readonly TablePart[], request: Omit<TableRequest, 'heldOut'>) {
+  const { context, targets: decisions } = decideTargets(parts, request);
+  const targets = decisions.flatMap(({ columns }) => columns);
+  const layout: TableLayout = { version: 2, format: context.format, features: [], targets };
   // The caller reports rare classes.
   const notices = decisions.flatMap((each) => (each.labels === undefined ? each.notices : []));
   return { layout, notices: [...spellingNotices(decisions), ...notices] };
@@ -204,10 +203,12 @@ function decideTarget(
   context: Context,
   name: string,
   declared: ColumnType | undefined,
-  task: TableRequest['task'],
+  request: Pick<TableRequest, 'task' | 'classes'>,
   targetCount: number,
 ): Decision & { readonly hasValue: (row: number) => boolean; readonly notices: readonly string[] } {
   const { parts, files, format } = context;
+  const order = targetCount === 1 ? classOrderOf(request.classes, name) : undefined;
+  const task = order !== undefined && request.task !== 'regression' ? 'classification' : request.task;
   const refuse = (detail: string, remedy: string): HelioError =>
     unusable(files, `the target column ${name} ${detail}`, remedy);
   if (declared === 'ignore') throw refuse('is ignored by data.columns', 'Remove it from data.columns.');
@@ -257,13 +258,13 @@ function decideTarget(
     isNumbered ? !Number.isNaN(typed.parsed.values[row]) : !isMissingLabel(cells[row], exact);
   const given = cells.filter((_, row) => hasValue(row));
   const classes = isNumbered ? labelsOf(given, false) : labels;
-  if (classes.length > MAX_CATEGORIES)
+  const values = order ?? classes.map((label) => label.name);
+  if (values.length > MAX_CATEGORIES)
     throw new HelioError(
       'HELIO-1003',
-      `The target column ${name} of the table ${files} has ${classes.length} different ${isMany ? 'numbers' : 'values'}, but at most ${MAX_CATEGORIES} classes are supported.`,
+      `The target column ${name} of the table ${files} has ${values.length} different ${isMany ? 'numbers' : 'values'}, but at most ${MAX_CATEGORIES} classes are supported.`,
       isMany ? 'To predict a number, set model.task: regression.' : 'Correct data.target, or merge rare classes.',
     );
-  const values = classes.map((label) => label.name);
   return {
     reading: {
       name,

@@ -1,4 +1,4 @@
-import { foldName, isMissing, normalizeText } from '../../formats/cells.ts';
+import { columnFinder, foldName, isMissing, normalizeText } from '../../formats/cells.ts';
 
 /** Values of a categorical column. Spellings of one label, such as ill, ILL and "ill.", or 0 and 0.0, are one value. */
 
@@ -52,6 +52,10 @@ export function labelsOf(cells: readonly unknown[], exact: boolean): readonly La
     };
   });
 }
+
+/** The classes that `data.classes` lists for a column. */
+export const classOrderOf = (orders: Readonly<Record<string, readonly string[]>> | undefined, column: string) =>
+  Object.values(orders ?? {})[columnFinder(Object.keys(orders ?? {}))(column)];
 
 /** False and true as databases and spreadsheets in several languages export them. */
 const BOOLEANS = [

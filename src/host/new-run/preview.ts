@@ -2,9 +2,9 @@
 
 import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { refuseImagePaths } from '../../config/submitted-run.ts';
-import type { ExampleSet } from '../../data/examples.ts';
-import { cellText } from '../../data/labeled/columns.ts';
+import { type ExampleSet, rowsOfSet } from '../../data/examples.ts';
 import { labelNames } from '../../data/labeled/labels.ts';
+import { labelText } from '../../data/tables/labels.ts';
 import { openTable, type TablePart } from '../../data/tables/table-parts.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { MASKED } from '../../data/token-stream.ts';
@@ -143,7 +143,7 @@ async function classifierSample(files: readonly string[], preparation: Classifie
       : isIn(input.columns)
         ? ('feature' as const)
         : ('ignored' as const);
-    const missing = parts.flatMap((part) => part.column(name) ?? []).filter((cell) => cellText(cell).trim() === '');
+    const missing = parts.flatMap((part) => part.column(name) ?? []).filter((cell) => labelText(cell) === '');
     return { name, role, description: readings[role], missing: missing.length, examples: examplesOf(parts[0]!, name) };
   });
   return { kind: 'table', columns };
@@ -153,8 +153,7 @@ function imageSample(set: ExampleSet, names: readonly string[], shape: readonly 
   const [channels, height, width] = shape as [number, number, number];
   const perClass = Math.min(MAX_IMAGES_PER_CLASS, Math.ceil(MAX_IMAGES / names.length));
   const classes = names.map((name) => ({ name, count: 0, images: [] as ReturnType<typeof thumbnail>[] }));
-  const size = channels * height * width;
-  const pixelsOf = set.featuresOf ?? ((row: number) => set.features.subarray(row * size, (row + 1) * size));
+  const pixelsOf = rowsOfSet(set).features;
   for (let row = 0; row < set.count; row++) {
     const label = Number(set.targets[row]);
     const entry = classes[label]!;

@@ -12,13 +12,17 @@ export const heldOut = z
   .describe(
     'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private. A fine-tune on much text holds out only what it validates on.',
   );
-export const paths = z.union([
-  z
-    .string()
-    .min(1)
-    .transform((path) => [path]),
-  z.array(z.string().min(1)).min(1).max(10_000),
-]);
+
+/** One name, or a list of them. */
+export const names = (max: number) =>
+  z.union([
+    z
+      .string()
+      .min(1)
+      .transform((name) => [name]),
+    z.array(z.string().min(1)).min(1).max(max),
+  ]);
+export const paths = names(10_000);
 
 export const isPrivate = z
   .boolean()
@@ -26,6 +30,14 @@ export const isPrivate = z
   .describe(
     'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its training data.',
   );
+
+export const classes = z
+  .record(
+    z.string(),
+    z.array(z.string()).refine((list) => new Set(list).size === list.length, 'names a class twice'),
+  )
+  .optional()
+  .describe('By label column: its classes, in the order of the ids that the model gives them. Default: sorted.');
 
 const fieldName = z.string().min(1).max(256).optional();
 
@@ -45,6 +57,7 @@ export const corpusSchema = z.strictObject({
   completionField: fieldName.describe(
     'Field or column that holds the answer to `promptField`: text, a number or a boolean. The loss covers only the answer.',
   ),
+  classes,
   heldOut,
   packing: z
     .boolean()

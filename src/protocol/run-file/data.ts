@@ -1,28 +1,15 @@
 import { z } from 'zod';
-import { checkFieldKeys, corpusSchema, heldOut, isPrivate, paths } from './corpus.ts';
+import { checkFieldKeys, classes, corpusSchema, heldOut, isPrivate, names, paths } from './corpus.ts';
 import { checkMixture, mixtureSchema } from './mixture.ts';
 
 export { DEFAULT_VALIDATION_FRACTION } from './corpus.ts';
 
 const tableSchema = z.strictObject({
   table: paths.describe('Files with the same columns: CSV or other delimited text (also gzipped), xlsx or Parquet.'),
-  target: z
-    .union([
-      z
-        .string()
-        .min(1)
-        .transform((column) => [column]),
-      z.array(z.string().min(1)).min(1).max(1_000),
-    ])
-    .describe('The column to predict. Several for a regression, or with model.base for several labels per row.'),
-  text: z
-    .union([
-      z
-        .string()
-        .min(1)
-        .transform((column) => [column]),
-      z.array(z.string().min(1)).min(1).max(2),
-    ])
+  target: names(1_000).describe(
+    'The column to predict. Several for a regression, or with model.base for several labels per row.',
+  ),
+  text: names(2)
     .optional()
     .describe(
       'With a text model as model.base: the column that it reads, or two for pairs. Default: a column with a usual name, such as text, or else the longest sentences.',
@@ -48,6 +35,7 @@ const tableSchema = z.strictObject({
     .describe(
       'Feature columns: a list of names, or a map from name to type, where "*" matches all other columns. Types: number, date, category, exact (a category whose spellings are not merged) or ignore. By default types are inferred, and row numbers, IDs and free text are ignored.',
     ),
+  classes,
   decimal: z
     .enum(['.', ','])
     .optional()

@@ -1,7 +1,8 @@
 /** Keeps a new run from training or validating on the other splits of a folder. The stored run lists the files. */
 
 import path from 'node:path';
-import { isFolder } from '../../data/images/listing.ts';
+import { isDefault } from '../../config/draft.ts';
+import { findClassRoot, isFolder } from '../../data/images/listing.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
 import { type FolderSplit, namedSplitsOf, splitsOfFolder } from '../../data/text/folder-splits.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
@@ -30,7 +31,7 @@ function filesInFolder(named: string, folder: string): readonly string[] {
 
 export function withFolderSplits(job: Job, folder: string): WithNotices {
   const { data } = job;
-  if (!('paths' in data)) return { job, notices: [] };
+  if (!('paths' in data)) return withImageSplits(job, folder);
   if (isMixture(job)) {
     const parts = sourceJobs(job).map((source) => withFolderSplits(source, folder));
     const split = parts.map((part) => part.job);
@@ -39,6 +40,22 @@ export function withFolderSplits(job: Job, folder: string): WithNotices {
   const training = withTrainingSplit(job, folder);
   const validation = withValidationSplit(training.job, folder);
   return { job: validation.job, notices: [...training.notices, ...validation.notices] };
+}
+
+/** A pretrained model validates on the `val` beside a `train` of class folders. The reader skips any test split. */
+function withImageSplits(job: Job, folder: string): WithNotices {
+  const { data, model } = job;
+  const isOpen = model.base !== undefined && !data.private && isDefault(job, 'data.heldOut');
+  if (!isOpen || !('images' in data) || data.validation !== undefined) return { job, notices: [] };
+  const place = path.resolve(folder, data.images);
+  const found = isFolder(place) ? findClassRoot(place, 'train') : undefined;
+  if (found?.validation === undefined) return { job, notices: [] };
+  const named = (split: string): string => path.join(data.images, path.relative(place, split));
+  const [images, validation] = [named(found.root), named(found.validation)];
+  return {
+    job: { ...job, data: { ...data, images, validation: [validation] } },
+    notices: [`The training data are ${images}, and the validation data are ${validation}. Other splits are not read.`],
+  };
 }
 
 /** Takes the validation split of a folder in `data.validation`, or else its test split, but never training data. */

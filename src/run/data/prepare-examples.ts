@@ -1,4 +1,5 @@
 import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
+import type { Split } from '../../data/row-order.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { checkDpSgdSplit, readExamples, refuseEmptyDpSgdShard } from '../../data-loading/job-data.ts';
@@ -13,34 +14,9 @@ import { exampleKeys, sharedExampleNotices, validationHash } from './validation-
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
   const files = trustedFiles(job, folder);
-  const {
-    set,
-    layout,
-    channels,
-    format,
-    listing,
-    imageFiles,
-    notices = [],
-    readings,
-    training,
-    validation,
-  } = await readExamples(job, files, given);
-  // Images that were added to a folder since the run began are left out of `imageFiles`, so they change nothing.
-  const labels = imageFiles && set.targets.join();
-  const trainingSha256 = await trainingHash(
-    job,
-    imageFiles ?? files,
-    given === undefined,
-    given?.trainingSha256,
-    labels,
-  );
-  checkExamples(training, 'The training part');
-  if (given === undefined && !job.data.private) {
-    checkDpSgdSplit(job, training.length);
-    if (training.length < job.islands) refuseEmptyDpSgdShard(job, job.islands);
-  }
-  // With private data each site holds out its own examples, and the host's file may only describe the columns.
-  if (!holdsOutOwn(job) && heldOutShare(job) > 0) checkExamples(validation, 'The held-out part');
+  const read = await readExamples(job, files, given);
+  const { set, layout, channels, format, listing, notices = [], readings, training, validation } = read;
+  const trainingSha256 = await checkedTraining(job, files, given, { ...read, targets: set.targets });
   const known = given?.kind === 'table' || given?.kind === 'images' ? given : undefined;
   // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
@@ -84,12 +60,36 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     notices: [
       ...notices,
       ...(separate?.notices ?? []).map((notice) => `data.validation: ${notice}`),
-      ...(separate && trainingKeys ? sharedExampleNotices(trainingKeys, separate.set) : []),
+      ...(separate && trainingKeys ? sharedExampleNotices(trainingKeys, exampleKeys(separate.set)) : []),
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
       ...(job.data.private ? disclosureNotices(layout, set.count) : []),
       ...(isNewTable ? encodingNotices(job, layout) : []),
     ],
   };
+}
+
+/**
+ * Checks the split, and returns the {@link trainingHash}.
+ * @param given the preparation of a run that has begun
+ */
+export async function checkedTraining(
+  job: Job,
+  files: readonly string[],
+  given: Preparation | undefined,
+  read: Split & Pick<ExampleSet, 'targets'> & { readonly imageFiles?: readonly string[] | undefined },
+): Promise<string | undefined> {
+  const { training, validation, imageFiles, targets } = read;
+  // Images that were added to a folder since the run began are left out of `imageFiles`, so they change nothing.
+  const labels = imageFiles && targets.join();
+  const hash = await trainingHash(job, imageFiles ?? files, given === undefined, given?.trainingSha256, labels);
+  checkExamples(training, 'The training part');
+  if (given === undefined && !job.data.private) {
+    checkDpSgdSplit(job, training.length);
+    if (training.length < job.islands) refuseEmptyDpSgdShard(job, job.islands);
+  }
+  // With private data each site holds out its own examples, and the host's file may only describe the columns.
+  if (!holdsOutOwn(job) && heldOutShare(job) > 0) checkExamples(validation, 'The held-out part');
+  return hash;
 }
 
 /** Warns that a private table's category names, means and standard deviations are sent to every site. */

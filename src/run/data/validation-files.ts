@@ -46,18 +46,12 @@ export function exampleKeys(set: ExampleSet): readonly string[] {
 }
 
 /** Warns of validation examples that are also trained on. Few distinct rows, as of categories, repeat by chance. */
-export const sharedExampleNotices = (trainingKeys: readonly string[], validation: ExampleSet): readonly string[] =>
-  sharedKeyNotices(trainingKeys, exampleKeys(validation));
-
-export function sharedKeyNotices(
-  trainingKeys: readonly string[],
-  validationKeys: readonly string[],
-): readonly string[] {
+export function sharedExampleNotices(trainingKeys: readonly string[], keys: readonly string[]): readonly string[] {
   const trained = new Set(trainingKeys);
-  const shared = validationKeys.filter((key) => trained.has(key)).length;
+  const shared = keys.filter((key) => trained.has(key)).length;
   if (shared === 0 || 2 * trained.size < trainingKeys.length) return [];
   return [
-    `${integer(shared)} of the ${integer(validationKeys.length)} examples of data.validation are also training examples, so the validation loss may be too low.`,
+    `${integer(shared)} of the ${integer(keys.length)} examples of data.validation are also training examples, so the validation loss may be too low.`,
   ];
 }
 

@@ -178,7 +178,8 @@ export function slicingNotices({ job, fragments }: Pick<PreparedRun, 'job' | 'fr
   if (fragments.some((each) => statisticsOffset(each) < each.elements)) circumstances.push('running-statistics');
   if (!isBuiltInOptimizer(job.outer.optimizer)) circumstances.push('plug-in-optimizer');
   const conflict = isLarge ? whyOff('slices', job, circumstances) : undefined;
-  return conflict === undefined ? [] : [noticeOf(conflict)];
+  const effect = 'Slicing spreads the merge of a large model over threads, so merges only take longer without it.';
+  return conflict === undefined ? [] : [`${noticeOf(conflict)} ${effect}`];
 }
 
 async function replay(aggregation: WorkerAggregation, { merges, settledAfter }: Recovery): Promise<void> {

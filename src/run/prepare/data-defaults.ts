@@ -7,7 +7,7 @@ import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { DEFAULT_EPOCHS, stepsPerEpoch } from '../../config/defaults/length-defaults.ts';
 import { isDefault } from '../../config/draft.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
-import type { LanguageConfig } from '../../ml/models/model.ts';
+import { isClassifier, type LanguageConfig, type ModelConfig, titleOf } from '../../ml/models/model.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import { sourcesOf } from '../../protocol/run-file/mixture.ts';
@@ -64,7 +64,7 @@ export function dataFactsOf(job: Job, { training, heldOut, targets, records, pre
     validation: validationSizeOf(job, records, heldOut),
     targets,
     isStreamed: isStreamed(job),
-    task: isRegression ? 'regression' : 'classification',
+    ...(preparation.kind === 'classifier' ? { context } : { task: isRegression ? 'regression' : 'classification' }),
     ...('packing' in data && {
       text: { context, packing: data.packing, heldOut: data.heldOut, validationTokens: evaluation.tokens },
     }),
@@ -86,7 +86,7 @@ const epochsOf = (job: Job, data: Amounts): number =>
   Math.min(job.stop.steps / stepsPerEpoch(job, data), (job.stop.tokens ?? Infinity) / data.targets.perEpoch);
 
 /** One line with the settings that may have been chosen from the data. */
-export function describeSettings(job: Job, data: Amounts): string {
+function describeSettings(job: Job, data: Amounts): string {
   const { steps } = job.stop;
   const epochs = totalStepsOf(job) / job.islands / stepsPerEpoch(job, data);
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
@@ -103,6 +103,14 @@ export function describeSettings(job: Job, data: Amounts): string {
     `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}`,
   ];
   return `Settings: ${settings.join(', ')}.`;
+}
+
+/** {@link describeSettings}, with a pretrained classifier's task. */
+export function describeChoices(job: Job, model: ModelConfig, data: Amounts): string {
+  if (!isClassifier(model)) return describeSettings(job, data);
+  const labels = model.task === 'regression' ? '' : ` with ${count(model.outputs, 'label')}`;
+  const outer = job.outer.optimizer === 'adam' ? ` The host applies Adam at a rate of ${job.outer.rate}.` : '';
+  return `Task: a ${titleOf(model)}${labels}. ${describeSettings(job, data)}${outer}`;
 }
 
 /** Warns if `stop.steps` or `stop.tokens` ends a new run during its warm-up. */

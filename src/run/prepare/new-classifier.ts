@@ -1,14 +1,12 @@
 /** Reads the base model and the data of a new classifier, and decides its task, labels and preprocessing. */
-import { withLabeledData } from '../../config/classifier-job.ts';
+import { baseKindOf, withLabeledData } from '../../config/classifier-job.ts';
 import { isDefault } from '../../config/draft.ts';
 import { measureTargets } from '../../data/examples.ts';
-import { isFolder } from '../../data/images/listing.ts';
 import {
   checkClasses,
   type InputColumns,
   type LabeledData,
-  readLabeledFolders,
-  readLabeledIdx,
+  readLabeledImages,
   readLabeledTable,
 } from '../../data/labeled/labeled-data.ts';
 import { inferLabels, labelNames } from '../../data/labeled/labels.ts';
@@ -26,40 +24,40 @@ import { requirePyTorch } from '../../engine-choice/local-devices.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { readClassifierBase } from '../../ml/models/classifier-files.ts';
 import { unusableModel } from '../../ml/models/config-reader.ts';
+import { requireModelFolder } from '../../ml/models/model-folder.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { type Description, describeClassifier } from '../../ml/pytorch/describe-classifier.ts';
 import type { Classifier } from '../../protocol/run-file/classifier.ts';
 import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import { integer, percent } from '../../util/format.ts';
 import { ModelSettingError, SettingError } from '../../util/setting-error.ts';
+import { withFolderSplits } from '../data/folder-data.ts';
 import { trainedLayersOf } from './classifier-layers.ts';
-
-export interface ClassifierStart {
-  readonly job: Job;
-  readonly preparation: ClassifierPreparation;
-  readonly data: LabeledData;
-  readonly notices: readonly string[];
-}
 
 /** Most encoders read no more. A pass is only as long as its texts, so a high limit costs short texts nothing. */
 const DEFAULT_CONTEXT = 512;
 const SAMPLED_TEXTS = 2_000;
 
 /** @throws HelioError HELIO-2003 without PyTorch, HELIO-1003 for unusable data, HELIO-3001 for an unusable base */
-export async function startClassifier(
-  draft: Job,
-  dataFolder: string,
-  kind: Classifier['input'],
-): Promise<ClassifierStart> {
-  const job = await withLabeledData(draft, dataFolder, kind);
+export async function startClassifier(draft: Job, dataFolder: string) {
+  const folder = placeOfModel(draft.model.base!, dataFolder);
+  requireModelFolder(folder);
+  const { input: kind } = baseKindOf(draft.model.base!, dataFolder);
+  if (kind === undefined)
+    throw unusableModel(
+      folder,
+      'the data have labels, but its config.json is not that of an encoder, decoder or image model that transformers builds as a classifier',
+      'Name another model, such as answerdotai/ModernBERT-base or microsoft/resnet-50.',
+    );
+  const splits = withFolderSplits(draft, dataFolder);
+  const job = await withLabeledData(splits.job, dataFolder, kind);
   const { columns, data, notices } = await readNewData(job, dataFolder, kind);
   // A federation's host has only examples of the classes.
   const ofClasses = job.data.private
     ? [`Every site receives the names of the labels: ${listed(labelNames(data.labels))}.`]
     : checkClasses(data);
-  const [folder, labels] = [placeOfModel(job.model.base!, dataFolder), [...labelNames(data.labels)]];
+  const labels = [...labelNames(data.labels)];
   const { config, processorFiles } = readClassifierBase(folder);
   if (
     kind === 'images' &&
@@ -83,21 +81,21 @@ export async function startClassifier(
   // A decoder finds the last token of a row by its padding.
   const padded = text === undefined ? config : { ...config, pad_token_id: config.pad_token_id ?? text.padId };
   const model = { architecture: 'base', base, task: data.labels.task, ...trained, config: padded, classifier } as const;
-  const split = splitRuleFor(job);
+  const preparation: ClassifierPreparation = {
+    ...{ kind: 'classifier', input, labels: data.labels, outputs: labels.length, scaling, split: splitRuleFor(job) },
+    shape: input.kind === 'text' ? [input.context + 1] : [3, ...input.transform.crop],
+    ...(data.labels.task === 'regression' && { targetScaling: targetScalingOf(job, data, classifier) }),
+    ...(data.listing && !job.data.private && { listing: data.listing }),
+  };
   return {
     job: {
       ...job,
       model: { ...model, ...(quantization && { quantization }) } as Job['model'],
       context: text?.input.context ?? job.context,
     },
-    preparation: {
-      ...{ kind: 'classifier', input, labels: data.labels, outputs: labels.length, scaling, split },
-      shape: input.kind === 'text' ? [input.context + 1] : [3, ...input.transform.crop],
-      ...(data.labels.task === 'regression' && { targetScaling: targetScalingOf(job, data, classifier) }),
-      ...(data.listing && !job.data.private && { listing: data.listing }),
-    },
+    preparation,
     data,
-    notices: [...notices, ...(text?.notices ?? []), ...ofLayers, ...ofClasses],
+    notices: [...splits.notices, ...notices, ...(text?.notices ?? []), ...ofLayers, ...ofClasses],
   };
 }
 
@@ -127,14 +125,7 @@ async function readNewData(job: Job, folder: string, kind: InputColumns['kind'])
       `model.task is ${model.task}, but data.images gives each image one class.`,
       'List the paths of the images and their targets in a table: data.table, data.image and data.target.',
     );
-  if (files.every(isFolder))
-    return { columns: [], data: await readLabeledFolders(files, imageCacheFolder()), notices: [] };
-  if (files.length === 2) return { columns: [], data: readLabeledIdx(files[0]!, files[1]!), notices: [] };
-  throw new HelioError(
-    'HELIO-1003',
-    `${files[0]} is neither a folder of images nor one of a pair of IDX files.`,
-    'Name a folder with one subfolder of PNG or JPEG images for each class.',
-  );
+  return { columns: [], data: await readLabeledImages(files, imageCacheFolder()), notices: [] };
 }
 
 function textInputOf(

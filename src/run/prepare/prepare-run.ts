@@ -2,38 +2,86 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
+import { checkTrafficCap } from '../../config/checks/traffic-checks.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
 import { isClassifierRun, mayHaveLabels } from '../../config/classifier-job.ts';
 import { awaitsData, withoutDraft, writtenOf } from '../../config/draft.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
-import { fetchModel } from '../../config/model-chain.ts';
-import { resolve } from '../../config/resolve.ts';
+import { fetchModel, openBase } from '../../config/model-chain.ts';
+import { type ExplainedDefault, resolve } from '../../config/resolve.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
 import { downloadJobFiles } from '../../data-loading/data-files.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { fetchHubDatasets } from '../../hub/dataset.ts';
-import { modelOf } from '../../island/core/layout.ts';
-import { isLanguage, type LanguageConfig, type ModelConfig } from '../../ml/models/model.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/core/layout.ts';
+import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
+import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
 import { SettingError } from '../../util/setting-error.ts';
+import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
 import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
-import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
+import { DEFAULT_VOCABULARY, type SettleJob } from '../data/prepare-text.ts';
 import { defaultPromptOf } from '../data/sample-record.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
-import { dataFactsOf, describeSettings, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
-import { exchangeLayoutOf } from './exchange-layout.ts';
+import { dataFactsOf, describeChoices, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
 import { prepareClassifier } from './prepare-classifier.ts';
-import type { BuiltinRun } from './prepared-run.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices } from './work-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
-export type { BuiltinRun, PreparedRun } from './prepared-run.ts';
+
+/** Everything about a run that is fixed before the first island joins. */
+export interface PreparedRun {
+  readonly job: Job;
+  readonly dataFolder: string;
+  /** Null for an external (PyTorch) model. */
+  readonly model: ModelConfig | null;
+  readonly preparation: Preparation | { readonly kind: 'external' };
+  /** Only for language models. */
+  readonly tokenizer: Tokenizer | undefined;
+  /** The base model's weights, if there is one. Its files stay open until `close`. */
+  readonly base: LazyArrays | undefined;
+  readonly close?: (() => void) | undefined;
+  /** Set on a host that serves others, whose main thread must not read the run's data. */
+  readonly isSubmitted?: true;
+  /** Companion files of an external model, which are copied to the result. */
+  readonly beside?: ReadonlyMap<string, Uint8Array>;
+  readonly fragments: readonly Fragment[];
+  /** The number of all parameters, and of those that islands train jointly. */
+  readonly parameterCount: number;
+  readonly trainedCount: number;
+  /** Training and held-out tokens (or examples). For a long text, estimated from a sample. */
+  readonly trainingTokens: number;
+  readonly heldOutTokens: number;
+  /** Number and lengths of the text records, if the data are records. */
+  readonly records?: DataSummary['records'];
+  readonly answeredRecords?: DataSummary['answeredRecords'];
+  /** For a new run whose settings follow from its data: a line that names them. */
+  readonly chosen?: string;
+  /** Notices about features that the keys of a new run's file have turned off or selected. */
+  readonly keyEffects?: readonly string[];
+  /** Notices about defaults that the user may not expect. */
+  readonly notices: readonly string[];
+}
+
+/** A run with a built-in model, which this package's islands can train. */
+export interface BuiltinRun extends PreparedRun {
+  readonly model: ModelConfig;
+  readonly preparation: Preparation;
+  readonly targets: Targets;
+  /** How each table column was parsed. Only for a new run. */
+  readonly readings?: DataSummary['readings'];
+  /** The settings that the file of a new run leaves open, and why they got their values. */
+  readonly defaults?: readonly ExplainedDefault[];
+}
 
 /**
  * The start of a run: opens the base model, reads the data, resolves the settings and checks them, so that run-file
@@ -55,20 +103,23 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   if (read.model.base !== undefined) {
     await fetchModel(read.model.base, dataFolder, undefined, mayHaveLabels(read));
     if (mayHaveLabels(read)) await downloadJobFiles(read, (sentence) => process.stderr.write(`${sentence}\n`));
-    if (given?.kind === 'classifier') return prepareClassifier(read, dataFolder, given);
-    if (isNew && (await isClassifierRun(read, dataFolder))) return prepareClassifier(read, dataFolder);
   }
+  const stored = given?.kind === 'classifier' ? given : undefined;
+  const hasLabels = isNew ? await isClassifierRun(read, dataFolder) : stored !== undefined;
+  const classifier = hasLabels ? await prepareClassifier(read, dataFolder, stored) : undefined;
 
-  const base = await prepareBase(read, dataFolder, isNew);
+  const base = hasLabels ? undefined : await prepareBase(read, dataFolder, isNew);
   try {
-    const split = isNew ? withFolderSplits(base?.job ?? read, dataFolder) : { job: base?.job ?? read, notices: [] };
+    const based = (classifier ?? base)?.job ?? read;
+    const split = isNew && !hasLabels ? withFolderSplits(based, dataFolder) : { job: based, notices: [] };
     const { job: asked, notices: hubNotices } = await fetchData(split.job);
     const preparation = given ?? base?.preparation;
     let inspected = asked;
-    const summary = await prepareData(asked, dataFolder, preparation, isNew, (records, fitted) => {
+    const settle: SettleJob = (records, fitted) => {
       if (isNew) inspected = withRecordDefaults(fitted, records, base?.model);
       return inspected;
-    });
+    };
+    const summary = classifier?.summary ?? (await prepareData(asked, dataFolder, preparation, isNew, settle));
 
     const facts = { width: base?.model.width, data: dataFactsOf(inspected, summary), hasBegun: !isNew };
     const resolved = isNew || read.stop.epochs !== undefined ? resolve(writtenOf(read, inspected), facts) : undefined;
@@ -76,8 +127,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
 
     const mixture =
       isMixture(settled) && summary.preparation.kind === 'text' ? planMixture(settled, summary.preparation) : undefined;
-    // A table is read before its batch size is chosen, so its examples per step are counted again.
-    const perStep = mixture?.tokensPerStep ?? ('table' in settled.data ? settled.batch : summary.targets.perStep);
+    // Examples are read before the batch size is chosen, so those per step are counted again.
+    const perStep = mixture?.tokensPerStep ?? ('paths' in settled.data ? summary.targets.perStep : settled.batch);
     const targets = { ...summary.targets, perStep };
     const data = { ...summary, preparation: mixture?.preparation ?? summary.preparation, targets };
     const { prompt = defaultPromptOf(data.answeredRecords ?? [], data.isChat) ?? data.opening, chat = data.isChat } =
@@ -91,6 +142,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     const job = tokens?.job ?? sampled;
 
     // Only now is it known whether the base and the data need the PyTorch engine.
+    if (hasLabels) checkCombinations(job, 'pretrained-classifier');
     checkOuter(job);
     const model = modelOf(job, data.sizes);
     // A task file that has changed or is gone must not keep a run from resuming.
@@ -99,22 +151,28 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
         ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
         : [];
     const isChosen = isNew && awaitsData(read);
+    const [specs, personal] = [parametersOf(model), personalOf(job, model)];
+    const fragments = [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)];
+    checkTrafficCap(job, fragments);
+    const weights = hasLabels ? openBase(job, dataFolder) : undefined;
     return {
       job,
       dataFolder,
       model,
       preparation: data.preparation,
       tokenizer,
-      base: tokens?.parameters,
-      close: base?.close,
-      ...exchangeLayoutOf(job, model),
+      base: (weights ?? tokens)?.parameters,
+      close: (weights ?? base)?.close,
+      fragments,
+      parameterCount: countParameters(specs),
+      trainedCount: countParameters(trainable(specs)) - countParameters(personal),
       trainingTokens: data.training,
       heldOutTokens: data.heldOut,
       targets,
       records: data.records,
       answeredRecords: data.answeredRecords,
       readings: data.readings,
-      ...(isChosen && { chosen: describeSettings(job, data) }),
+      ...(isChosen && { chosen: describeChoices(job, model, data) }),
       ...(isNew && { defaults: resolved!.defaults, keyEffects: resolved!.notices }),
       notices: [
         ...(base?.notices ?? []),

@@ -64,6 +64,10 @@ function withoutReaderSettings(data: Job['data']): Job['data'] {
     const { size: _, ...rest } = data;
     return rest;
   }
+  if ('classes' in data) {
+    const { classes: _, ...rest } = data;
+    return withoutReaderSettings(rest);
+  }
   if (!('table' in data)) return data;
   const { columns: _, decimal: __, dateOrder: ___, numericEncoding: ____, ...rest } = data;
   return rest;

@@ -112,7 +112,7 @@ describe('the size of a slice', () => {
   it('is the whole fragment with statistics or a plug-in optimizer, and the run says so', () => {
     const job = resolveJob(parseRunFile('data: a\nislands: 2', 'run.yaml'), 'run');
     const tensors = [{ name: 'mean', elements: 1e7, role: 'other', statistic: 'mean' }] as const;
-    const said = [expect.stringMatching(/^Slicing is off: .* need whole fragments/)];
+    const said = [expect.stringMatching(/^Slicing is off: .* need whole fragments.* merges only take longer/)];
     expect(slicingNotices({ job, fragments: sized(1e7) })).toEqual([]);
     expect(slicingNotices({ job, fragments: [{ index: 0, elements: 1e7, tensors }] })).toEqual(said);
     const withPlugIn = { ...job, outer: { ...job.outer, optimizer: 'a-plug-in' } };

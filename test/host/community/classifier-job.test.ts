@@ -140,4 +140,26 @@ describe.skipIf(PYTHON === undefined)('a classifier on a community server', () =
     expect(readFileSync(path.join(out, 'model/README.md'), 'utf8')).not.toContain('text-generation');
     expect(server.faults).toEqual([]);
   });
+
+  it('trains a paid job on class folders, and predicts the image that the Try-it page sends', async () => {
+    const offer = { attributes: capabilityAttributes(['classifiers']) };
+    onTestFinished(await provideInProcess(server.url, scratch(), offer, 'pytorch'));
+    const client = await connect({ url: server.url, token: alice.token });
+    const run = { model: classifierFixture('resnet'), data: { images: classifierFixture('photos') } };
+    const settings = { inner: { learningRate: 0.01 }, stop: { steps: 30 } };
+    const { id } = await client.submit({ ...run, ...settings }, { budget: '40' });
+    const job = await alice.until(id);
+    expect(job.state, JSON.stringify(await alice.ask('GET', `/v1/jobs/${id}/events`))).toBe('succeeded');
+    const folder = path.join(server.runs, id);
+    const [finding] = Object.values(findingsIn(folder).islands);
+    expect(finding).toMatchObject({ method: 'steps', refuted: null, payableTokens: job.tokens, forfeitedTokens: 0 });
+
+    expect(await alice.ask('GET', `/v1/runs/${id}/inference`)).toMatchObject({ input: { kind: 'images' } });
+    const photo = path.join(classifierFixture('photos'), 'green/3.png');
+    const image = readFileSync(photo, 'base64');
+    const { probabilities } = await alice.ask<Prediction>('POST', `/v1/runs/${id}/predict`, { image });
+    const [scores] = pipelineScores('image', folder, [photo]);
+    expect(probabilities[0]).toEqual({ class: 'green', probability: expect.closeTo(scores!.green!, 2) });
+    expect(server.faults).toEqual([]);
+  });
 });

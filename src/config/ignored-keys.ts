@@ -5,6 +5,7 @@
 
 import { classOrderOf } from '../data/tables/labels.ts';
 import { columnFinder } from '../formats/cells.ts';
+import type { YamlText } from '../formats/yaml-document.ts';
 import { targetUpdates } from '../outer/sampling.ts';
 import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
@@ -29,7 +30,7 @@ type Run = Job & RunFacts & { readonly written: ReadonlyMap<string, unknown> };
 type Rules = readonly NoEffectRule<Run>[];
 
 /** @param source the run file as its author wrote it @param job the job that it resolved to */
-export function ignoredKeyWarnings(source: string, job: Job, facts: RunFacts = {}): readonly string[] {
+export function ignoredKeyWarnings(source: string | YamlText, job: Job, facts: RunFacts = {}): readonly string[] {
   const written = writtenKeys(source);
   // An external loop's optimizer is named for the outer defaults, unlike the rest of its section.
   const given = [...written.keys()].filter((key) => key !== 'inner.optimizer');

@@ -21,6 +21,5 @@ export function keyWarnings(
   place?: RunFacts['place'],
 ): readonly string[] {
   const trainedRoles = model ? new Set(trainable(parametersOf(model)).map(({ role }) => role)) : undefined;
-  const text = typeof source === 'string' ? source : source.source;
-  return ignoredKeyWarnings(text, job, { place, trainedRoles, targetsPerStep: targets?.perStep });
+  return ignoredKeyWarnings(source, job, { place, trainedRoles, targetsPerStep: targets?.perStep });
 }

@@ -4,7 +4,8 @@ import { lazyTokenizer, type TokenizerFacts } from '../data/lazy-tokenizer.ts';
 import type { SplitRule } from '../data/row-order.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import type { PiecewiseEncoding } from '../data/tables/piecewise.ts';
-import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
+import type { ReadOptions } from '../data/text/corpus.ts';
+import { SINGLE_PRECISION_READER } from '../data/text/field-names.ts';
 import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -136,10 +137,10 @@ export const isDeferred = (preparation: object | undefined): preparation is Text
  */
 export function readOptionsOf(reader: number | undefined, tokenizer: Tokenizer | undefined): ReadOptions {
   const version = reader ?? 1;
-  if (version > TEXT_READER_VERSION)
+  if (version > SINGLE_PRECISION_READER)
     throw new HelioError(
       'HELIO-4006',
-      `The run reads its text with reader ${version}, and this Heliotrope has ${TEXT_READER_VERSION}.`,
+      `The run reads its text with reader ${version}, and this Heliotrope has ${SINGLE_PRECISION_READER}.`,
       'Install the version that the host has.',
     );
   if (tokenizer === undefined) return { version, addedTokens: { end: END_OF_TEXT } };

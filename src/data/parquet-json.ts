@@ -23,12 +23,28 @@ class JsonText {
 
 export const JSON_PARSERS = { jsonFromBytes: (bytes: Uint8Array): unknown => bytes && new JsonText(bytes) };
 
-/** @param row read with {@link JSON_PARSERS} */
-export function rowJson(row: Readonly<Record<string, unknown>>, schema: SchemaTree): string {
+/** The fewest digits that identify a single-precision number, as NumPy prints it. */
+function shortestSingle(value: number): number {
+  for (let digits = 1; digits < 9; digits++) {
+    const short = Number(value.toPrecision(digits));
+    if (Math.fround(short) === value) return short;
+  }
+  return Number(value.toPrecision(9));
+}
+
+/**
+ * @param row read with {@link JSON_PARSERS}
+ * @param shortens whether single-precision numbers get their own digits, instead of those of a double
+ */
+export function rowJson(row: Readonly<Record<string, unknown>>, schema: SchemaTree, shortens = false): string {
   const members = Object.entries(row).map(([name, value]) => {
+    const column = childOf(schema, name);
     // pandas stores a column of integers with gaps as floats, and an answer of 3 should not become 3.0.
-    const column = typeof value === 'number' ? undefined : childOf(schema, name);
-    return `${JSON.stringify(name)}:${valueJson(value, column)}`;
+    const json =
+      typeof value === 'number'
+        ? JSON.stringify(numberIn(value, column, shortens))
+        : valueJson(value, column, shortens);
+    return `${JSON.stringify(name)}:${json}`;
   });
   const hasTools = members.some((member) => TOOL_STRUCTURE.test(member));
   return `{${[...members, ...(hasTools ? [`"${PARQUET_FIELD}":null`] : [])].join(',')}}`;
@@ -40,7 +56,11 @@ const childOf = (node: SchemaTree | undefined, name: string): SchemaTree | undef
 const isOf = (node: SchemaTree | undefined, type: 'LIST' | 'MAP'): boolean =>
   (node?.element.converted_type ?? node?.element.logical_type?.type) === type;
 
-function valueJson(value: unknown, node: SchemaTree | undefined): string {
+const numberIn = (value: number, node: SchemaTree | undefined, shortens: boolean): number =>
+  shortens && node?.element.type === 'FLOAT' ? shortestSingle(value) : value;
+
+function valueJson(given: unknown, node: SchemaTree | undefined, shortens: boolean): string {
+  const value = typeof given === 'number' ? numberIn(given, node, shortens) : given;
   if (value === null || value === undefined) return 'null';
   if (typeof value === 'bigint') return String(value);
   if (value instanceof JsonText) return value.toLine();
@@ -48,7 +68,7 @@ function valueJson(value: unknown, node: SchemaTree | undefined): string {
   if (Array.isArray(value)) {
     const repeated = isOf(node, 'LIST') ? node!.children[0] : undefined;
     const item = repeated?.children.length === 1 ? repeated.children[0] : (repeated ?? node);
-    return `[${value.map((each) => valueJson(each, item)).join(',')}]`;
+    return `[${value.map((each) => valueJson(each, item, shortens)).join(',')}]`;
   }
   if (typeof value !== 'object' || value instanceof Date || ArrayBuffer.isView(value)) return JSON.stringify(value);
   const fields = value as Readonly<Record<string, unknown>>;
@@ -59,7 +79,7 @@ function valueJson(value: unknown, node: SchemaTree | undefined): string {
     .filter((name) => fields[name] !== undefined)
     .map((name) => {
       const member = isOf(node, 'MAP') ? node!.children[0]?.children[1] : childOf(node, name);
-      return `${JSON.stringify(name)}:${valueJson(fields[name], member)}`;
+      return `${JSON.stringify(name)}:${valueJson(fields[name], member, shortens)}`;
     });
   return `{${members.join(',')}}`;
 }

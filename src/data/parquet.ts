@@ -8,6 +8,7 @@ import {
   parquetReadObjects,
   parquetSchema,
   type RowGroup,
+  type SchemaTree,
 } from 'hyparquet';
 import { lazyPackage } from '../util/lazy-package.ts';
 import { DataError } from './data-keys.ts';
@@ -52,6 +53,7 @@ const NATIVE: Compressors = {
  *
  * @param select picks from the file's columns; by default those named in `wanted`
  * @param isExact false for runs that began before version 5 of the text reader, which read every number as a double
+ * @param shortens whether single-precision numbers get their own digits, as from version 6
  * @throws HelioError HELIO-1003 when the file has none of the columns
  * @throws Error when it is not Parquet, or a row group is too large
  */
@@ -60,6 +62,7 @@ export async function* parquetLines(
   wanted: readonly string[],
   select = (all: readonly string[]): readonly string[] => wanted.filter((name) => all.includes(name)),
   isExact = true,
+  shortens = false,
 ): AsyncGenerator<string> {
   const buffer = await asyncBufferFromFile(file);
   const metadata = await parquetMetadataAsync(buffer);
@@ -85,7 +88,8 @@ export async function* parquetLines(
       ...(isExact && { parsers: JSON_PARSERS }),
     });
     row += rows;
-    for (const record of records) yield `${isExact ? rowJson(record, schema) : JSON.stringify(record, plain)}\n`;
+    for (const record of records)
+      yield `${isExact ? rowJson(record, schema, shortens) : JSON.stringify(record, plain)}\n`;
   }
 }
 
@@ -113,6 +117,14 @@ export async function parquetShape(file: string): Promise<{ readonly columns: st
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
   const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
   return { columns, rowCount: Number(metadata.num_rows) };
+}
+
+/** The columns that hold single-precision numbers, at any depth. @throws Error when the file is not Parquet */
+export async function singlePrecisionColumns(file: string): Promise<readonly string[]> {
+  const hasSingles = ({ element, children }: SchemaTree): boolean =>
+    element.type === 'FLOAT' || children.some(hasSingles);
+  const { children } = parquetSchema(await parquetMetadataAsync(await asyncBufferFromFile(file)));
+  return children.filter(hasSingles).map(({ element }) => element.name);
 }
 
 /** Reads a whole table into memory. @throws Error when it is not Parquet, or exceeds the byte limit or 2^24 rows */

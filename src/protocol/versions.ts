@@ -20,7 +20,7 @@ export const OLDEST_PROTOCOL = 7;
  * - result: the island downloads the finished model (`result.ts`), and the host waits for it.
  * - tables: reads table layout version 2, with missing values and dates.
  * - text (island): has version 2 of the text reader (`reader` in the preparation).
- * - text-4, text-5 (island): has that version of the text reader.
+ * - text-4, text-5, text-6 (island): has that version of the text reader.
  * - content-split (island): splits the run's files by the rule `split` in the preparation.
  * - grouped-split (island): knows the split rule `grouped`, and the data order of `epoch.paddedTokens`.
  * - piecewise (island): applies `piecewise` in the preparation to the tables that it reads.
@@ -51,6 +51,7 @@ export const CAPABILITIES = [
   'rl',
   'text-4',
   'text-5',
+  'text-6',
   'preview',
   'transformers',
   'nf4',

@@ -43,6 +43,12 @@ export const isBeforeV4 = (version: number | undefined): boolean => version !== 
 /** Whether a run began before version 5 of the text reader. */
 export const isBeforeV5 = (version: number | undefined): boolean => version !== undefined && version < 5;
 
+/**
+ * Version 6 gives Parquet's single-precision numbers their own digits, and is otherwise version 5. Only runs that train
+ * on such numbers use it, so that islands of earlier releases can read all others.
+ */
+export const SINGLE_PRECISION_READER = 6;
+
 export const namesOf = (version: number | undefined): typeof NAMES => (isBeforeV4(version) ? NAMES_V3 : NAMES);
 
 export const fieldsNamed = (columns: readonly string[]): RecordFields =>

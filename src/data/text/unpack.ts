@@ -20,11 +20,11 @@ import { makeFolder } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { DataError } from '../data-keys.ts';
 import type { NamedFields } from '../named-fields.ts';
-import { parquetLines, parquetShape } from '../parquet.ts';
+import { parquetLines, parquetShape, singlePrecisionColumns } from '../parquet.ts';
 import { shownName } from '../reading-report.ts';
 import { type CorpusCompression, compressionOf, isTableFile, kindOf } from './corpus-files.ts';
 import { noColumn } from './field-advice.ts';
-import { isBeforeV4, isBeforeV5 } from './field-names.ts';
+import { isBeforeV4, isBeforeV5, SINGLE_PRECISION_READER } from './field-names.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
 import { notText, tableLines } from './table-corpus.ts';
 import type { TextFile } from './text-file.ts';
@@ -102,7 +102,7 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<TextFil
   if (version === 1) return { file: await copy(fieldsOf(field)), name: file };
   const copied = await copy({
     field: field ?? null,
-    ...(isBeforeV4(version) ? {} : { version: isBeforeV5(version) ? 4 : 5 }),
+    ...(isBeforeV4(version) ? {} : { version: isBeforeV5(version) ? 4 : (version ?? 5) }),
   });
   const { columns } = await parquetShape(file);
   const read = columnsToRead(columns, field, version);
@@ -112,6 +112,21 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<TextFil
 }
 
 const SHOWN_COLUMNS = 40;
+
+/** Whether a Parquet file has single-precision numbers in a column that is trained on. */
+export async function readsSinglePrecision(files: readonly string[], field: NamedFields | undefined): Promise<boolean> {
+  for (const file of files) {
+    try {
+      if (compressionOf(file) !== 'Parquet') continue;
+      const singles = await singlePrecisionColumns(file);
+      if (singles.length === 0) continue;
+      if (columnsToRead((await parquetShape(file)).columns, field).some((name) => singles.includes(name))) return true;
+    } catch {
+      // Reading the file reports what is wrong with it.
+    }
+  }
+  return false;
+}
 
 /** @param selection what, besides the file, determines the copy's content */
 async function cachedCopy(
@@ -165,7 +180,13 @@ function piecesOf(
       return unpackZstandard(file);
     case 'Parquet':
       return inPieces(
-        parquetLines(file, fieldsOf(field), (all) => parquetColumns(file, all, field, version), !isBeforeV5(version)),
+        parquetLines(
+          file,
+          fieldsOf(field),
+          (all) => parquetColumns(file, all, field, version),
+          !isBeforeV5(version),
+          version === SINGLE_PRECISION_READER,
+        ),
       );
   }
 }

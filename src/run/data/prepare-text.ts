@@ -5,8 +5,10 @@ import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { namedFieldsOf } from '../../data/named-fields.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
+import { SINGLE_PRECISION_READER } from '../../data/text/field-names.ts';
 import { newestReaderFor, readersFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
+import { readsSinglePrecision } from '../../data/text/unpack.ts';
 import { distinctIds, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
@@ -110,11 +112,14 @@ export async function readText(
   const loaded = existing && tokenizerOf(existing);
   // A stream holds out rows by their position in its row groups (`hub/dataset-rows.ts`), and shuffles the others.
   const usual = isNew ? (streamedDatasetOf(asked) === undefined ? splitRuleFor(asked) : undefined) : existing?.split;
+  const validation = validationFiles(asked, folder);
+  const field = namedFieldsOf(asked.data);
+  const hasSingles = isNew && (await readsSinglePrecision([...files, ...(validation ?? [])], field));
+  const newest = hasSingles ? SINGLE_PRECISION_READER : TEXT_READER_VERSION;
   const options = runReadOptions(
-    { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(usual && { split: usual }) },
+    { reader: isNew ? newest : (existing?.reader ?? 1), ...(usual && { split: usual }) },
     loaded,
   );
-  const validation = validationFiles(asked, folder);
   const trainingSha256 = await trainingHash(asked, files, isNew, existing?.trainingSha256);
   const bytes = files.reduce((sum, file) => sum + statSync(file).size, 0);
   const announce = (stage: string): unknown =>
@@ -131,21 +136,20 @@ export async function readText(
     return { ...text, summarize: (settled) => withNotices(templated.notices, text.summarize(settled)) };
   }
   const tokenizer = loaded ?? tokenizerOf(made);
-  const field = namedFieldsOf(asked.data);
   const job = isNew ? withValidationFraction(asked, corpus.files, tokenizer, options) : asked;
   const isLarge = isNew
     ? usual === 'stratified' && isLargeFineTune(job, corpus)
     : existing?.epoch?.paddedTokens !== undefined;
   const { reader, ownReader }: Reading = !isNew
     ? (existing ?? {})
-    : isLarge
-      ? { reader: newestReaderFor(tokenizer) }
+    : isLarge || hasSingles
+      ? { reader: hasSingles ? newest : newestReaderFor(tokenizer) }
       : readersFor(corpus.files, field, options, tokenizer, streamedDatasetOf(asked) !== undefined);
   const reopen = (split: SplitRule | undefined): Promise<Corpus> =>
     openJobCorpus(job, files, { ...options, version: reader ?? 1, split }, validation);
   announce('splitting');
   // A conversation's content hash depends on the reader, and so do the records that are held out.
-  const hasOtherHashes = reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined;
+  const hasOtherHashes = reader !== newest && tokenizer.chatTemplate !== undefined;
   if (isNew && !isLarge && (job !== asked || hasOtherHashes)) corpus = await reopen(usual);
   // Without copies, the older rule is as good, and islands of earlier releases know it.
   const rule =

@@ -1,6 +1,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it, vi } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { requireCapabilities } from '../../../src/coordinator/server/capabilities.ts';
@@ -64,6 +65,27 @@ async function prepare(data: unknown, more?: object) {
 }
 const noticesOf = async (data: unknown): Promise<string> => (await prepare(data)).notices.join('\n');
 const CACHE = { cache: path.join(home, 'tokens'), onProgress: () => {} };
+
+it('trains single-precision answers with the digits that NumPy prints, and stored runs with their own', async () => {
+  const answers = ROWS.map((_, i) => [0.1, 1234.567, 16777216, 0.33333334][i % 4]!);
+  const prompts = ROWS.map(([text]) => text);
+  const columnData = [
+    { name: 'prompt', data: prompts },
+    { name: 'completion', data: answers.map(Math.fround), type: 'FLOAT' as const },
+  ];
+  const singles = write('singles.parquet', new Uint8Array(parquetWriteBuffer({ columnData })));
+  const doubles = write('doubles.parquet', parquetOf({ prompt: prompts, completion: answers }));
+  async function read(file: string, stored?: object) {
+    const { job, preparation } = await prepare(file, CHAT);
+    const text = await openRunText(job, { ...preparation, ...stored }, [file], CACHE);
+    const { tokens } = text.training({ index: 0, count: 1 });
+    return { reader: preparation.reader, tokens: [...tokens.read(0, tokens.length)] };
+  }
+  const [single, double] = [await read(singles), await read(doubles)];
+  expect(single).toEqual({ reader: 6, tokens: double.tokens });
+  expect(double.reader).toBeLessThan(6);
+  expect((await read(singles, { reader: 5 })).tokens.length).toBeGreaterThan(double.tokens.length);
+});
 
 describe('data.promptField and data.completionField', () => {
   it('train and validate on the tokens of instruction and output, also at a site', async () => {

@@ -14,6 +14,7 @@ CAPABILITIES: Final = (
     "stream",
     "text-4",
     "text-5",
+    "text-6",
     "preview",
     "transformers",
     "nf4",

@@ -58,6 +58,28 @@ export const progressIn = (line: Pick<RunLine, 'progress' | 'runStep' | 'steps' 
 export const contributionOf = ({ merged, step, tokens, share }: IslandView): NonNullable<IslandView['merged']> =>
   merged ?? { steps: step, tokens, share };
 
+/** More merges than a validation can lag behind. */
+const KEPT_MERGES = 1_000;
+
+/** Restates the run's step of a validation or rollback, which counts per island, in the merged steps of `progressOf`. */
+export class MergedSteps {
+  readonly #byRunStep = new Map<number, number>();
+
+  take(runStep: number, mergedSteps: number | undefined): void {
+    if (mergedSteps === undefined) return;
+    this.#byRunStep.delete(runStep);
+    this.#byRunStep.set(runStep, mergedSteps);
+    if (this.#byRunStep.size > KEPT_MERGES) this.#byRunStep.delete(this.#byRunStep.keys().next().value!);
+  }
+
+  /** The number as text. It is the run's step if merged steps are not counted, or were before a restart. */
+  at(runStep: number): string {
+    const merged = this.#byRunStep.get(runStep);
+    const isOtherCount = merged === undefined && [...this.#byRunStep].some(([step, steps]) => step !== steps);
+    return `${integer(merged ?? runStep)}${isOtherCount && runStep > 0 ? ' per island' : ''}`;
+  }
+}
+
 /** Checkpoints and validations have the run's step, which needs this label where it is not the count of `progress`. */
 export const runStepUnit = (line: Pick<RunLine, 'progress' | 'runStep' | 'steps'>): string => {
   const { steps = line.runStep, totalSteps = line.steps } = line.progress ?? {};

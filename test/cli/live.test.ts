@@ -90,7 +90,7 @@ it('counts the merged steps of all islands, and not those of an island that was 
     { kind: 'evaluation', runStep: 11, loss: 0.00015 },
   ];
   for (const record of records) display.take({ ...record, atS: 1 } as never);
-  expect(lines.at(-1)).toMatch(/ step 23 of 60 \(38 %\) · last validation loss 0\.00015\n$/);
+  expect(lines.at(-1)).toMatch(/ step 23 of 60 \(38 %\) · validation loss 0\.00015 at step 23\n$/);
 });
 
 describe('redirected output within one long round', () => {

@@ -1,5 +1,5 @@
 import pc from 'picocolors';
-import { progressFraction, progressOf, progressText } from '../../api-schemas/progress.ts';
+import { MergedSteps, progressFraction, progressOf, progressText } from '../../api-schemas/progress.ts';
 import type { Progress } from '../../api-schemas/work.ts';
 import { NOT_FINITE_LOSS } from '../../coordinator/api/run-totals.ts';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
@@ -57,6 +57,7 @@ export class ProgressDisplay {
   #detail: Detail = 'host';
   #view = emptyView(1);
   #work: RunLength['work'];
+  readonly #merged = new MergedSteps();
   /** Whether a run is there to draw: not before its length is known, and not after the display has finished. */
   #isOpen = false;
   /** For the schedules that were printed: whether they had advice. */
@@ -89,6 +90,7 @@ export class ProgressDisplay {
     this.#unit = unit === 'tokens' ? 'target tokens' : unit;
     this.#detail = detail;
     this.#work = length.work;
+    this.#merged.take(fromStep, length.work?.steps);
     this.#view = emptyView(steps, { runStep: fromStep, sharedAmong });
     this.#isOpen = length !== UNKNOWN_RUN_LENGTH;
   }
@@ -96,6 +98,7 @@ export class ProgressDisplay {
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
     if (this.#work !== undefined) this.#work = { ...this.#work, steps: record.mergedSteps ?? this.#work.steps };
+    if (record.kind === 'merge' && this.#work !== undefined) this.#merged.take(record.runStep, record.mergedSteps);
     if (!this.#live) for (const news of this.#panel?.news() ?? []) this.say(news);
     if (this.#hasParent) this.#report(record);
     const sentence = this.#sentenceOf(record);
@@ -165,12 +168,14 @@ export class ProgressDisplay {
     }
   }
 
-  /** Tells the parent what to draw as a progress bar. An endless run has no fraction. */
+  /** Tells the parent what to draw as a progress bar, and each loss for its callbacks. An endless run has no fraction. */
   #report(record: LiveRecord): void {
-    if (!this.#isOpen || (record.kind !== 'phase' && performance.now() - this.#drawnAtMs < REPORT_MS)) return;
+    const hasLoss = record.kind === 'evaluation' || record.kind === 'progress';
+    const isDue = hasLoss || record.kind === 'phase' || performance.now() - this.#drawnAtMs >= REPORT_MS;
+    if (!this.#isOpen || !isDue) return;
     this.#drawnAtMs = performance.now();
-    const fraction = progressFraction(this.#progress);
-    this.#out.write(`${json({ progress: { fraction, text: this.#headline() } })}\n`);
+    const bar = { fraction: progressFraction(this.#progress), text: this.#headline() };
+    this.#out.write(`${json({ progress: { ...bar, ...(hasLoss && { record, steps: this.#view.totalSteps }) } })}\n`);
   }
 
   #printProgress(record: LiveRecord): void {
@@ -202,16 +207,9 @@ export class ProgressDisplay {
     const left = remainingS(view);
     const progress = this.#progress;
     const fraction = progressFraction(progress);
-    // A validation has the run's step, which would read as a second count beside that of several islands.
-    const hasOneCount =
-      (this.#work?.steps ?? view.runStep) === view.runStep &&
-      (progress.totalSteps ?? view.totalSteps) === view.totalSteps;
     return [
       `${progressText(progress)}${fraction === null ? '' : ` (${percent(fraction)})`}`,
-      loss &&
-        (hasOneCount
-          ? `validation loss ${lossFigure(loss.loss, 4)} at step ${loss.runStep}`
-          : `last validation loss ${lossFigure(loss.loss, 4)}`),
+      loss && `validation loss ${lossFigure(loss.loss, 4)} at step ${this.#merged.at(loss.runStep)}`,
       loss === undefined && !this.#live && this.#detail === 'one-machine' ? this.#ownLoss() : undefined,
       // A log has no table that shows the islands at work between two merges.
       this.#live || this.#detail === 'one-machine' || view.unmergedSteps === 0

@@ -5,6 +5,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostedJob, jobRequestSchema, MAX_DEADLINE_S, type TenantAccount } from '../../api-schemas/community.ts';
 import type { DownloadFormat } from '../../api-schemas/inference.ts';
+import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import type { Sweep } from '../../api-schemas/sweeps.ts';
 import { openClient } from '../../client/client.ts';
 import { Connection } from '../../client/connection.ts';
@@ -239,9 +240,10 @@ export class JobCommands {
 
   async download(named: string, options: JobOptions): Promise<number> {
     const found = await this.#find(named);
-    const { id, state, step, steps, hasModel } = 'trials' in found ? bestTrialOf(found) : found;
+    const job = 'trials' in found ? bestTrialOf(found) : found;
+    const { id, state, hasModel } = job;
     if (hasModel && state !== 'succeeded')
-      tell(`The job is ${state}, at step ${step} of ${steps}: its model is not final.`);
+      tell(`The job is ${state}, at ${progressText(jobProgressOf(job))}: its model is not final.`);
     return printDownload(id, await this.#client.download(id, { ...options, ...progress('downloaded') }), this.#context);
   }
 

@@ -1,8 +1,8 @@
 /** The output of the tenant's commands about sweeps. */
 
+import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import type { Sweep, SweepTrial } from '../../api-schemas/sweeps.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
 import { lossFigure } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
@@ -24,7 +24,7 @@ export function sweepLines(sweep: Sweep): readonly string[] {
       trial.name,
       ...keys.map((key) => JSON.stringify(trial.values[key])),
       trialState(trial),
-      trial.steps === 0 ? '–' : stepText(trial.step, trial.steps),
+      trial.steps === 0 ? '–' : progressText(jobProgressOf(trial)),
       trial.validationLoss == null ? '–' : lossFigure(trial.validationLoss, 4),
     ]),
   ];

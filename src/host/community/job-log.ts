@@ -1,7 +1,7 @@
+import { MergedSteps } from '../../api-schemas/progress.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import { machineOf } from '../../report/machine-work.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
-import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';
 import { type MachineNames, renamedIsland } from './machine-names.ts';
 import { noticeForTenant } from './tenant-errors.ts';
@@ -17,6 +17,7 @@ interface RunMemory {
   readonly statuses: Map<string, IslandRecord['status']>;
   /** Islands that have had to wait since they joined, and have not trained yet. */
   readonly unstarted: Set<string>;
+  readonly merged: MergedSteps;
   isEnding: boolean;
   names?: MachineNames | undefined;
 }
@@ -31,15 +32,29 @@ export class JobLog {
 
   entriesOf(run: string, line: ServeLine, names?: MachineNames): readonly LogEntry[] {
     if (line.kind === 'serving' || line.kind === 'result') this.#runs.delete(run);
-    if (line.kind !== 'notice' && line.kind !== 'record') return [];
-    const memory: RunMemory = this.#runs.get(run) ?? { statuses: new Map(), unstarted: new Set(), isEnding: false };
+    if (line.kind !== 'notice' && line.kind !== 'record' && line.kind !== 'serving') return [];
+    const memory: RunMemory = this.#runs.get(run) ?? {
+      statuses: new Map(),
+      unstarted: new Set(),
+      merged: new MergedSteps(),
+      isEnding: false,
+    };
     memory.names = names ?? memory.names;
     this.#runs.set(run, memory);
     if (this.#runs.size > MAX_RUNS) this.#runs.delete(this.#runs.keys().next().value!);
     if (line.kind === 'record') return entriesOfRecord(line.record, memory);
+    if (line.kind === 'serving') {
+      memory.merged.take(line.fromStep, line.work?.steps);
+      return [];
+    }
     const text = noticeForTenant(line);
     if (text === undefined) return [];
     return [{ level: line.isDetail === true ? 'detail' : 'info', text: withMachineNames(text, memory) }];
+  }
+
+  /** A run's step in the count of the job's progress. */
+  stepAt(run: string, runStep: number): string {
+    return (this.#runs.get(run)?.merged ?? new MergedSteps()).at(runStep);
   }
 }
 
@@ -79,15 +94,24 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
         'warn',
         `The machine ${nameOf(record.island, memory)} is suspended from the job: ${record.reason}.`,
       );
+    case 'merge':
+      memory.merged.take(record.runStep, record.mergedSteps);
+      return [];
     case 'rollback':
+      memory.merged.take(record.toStep, record.mergedSteps);
       return withDetail(
         'warn',
-        `The job returns from step ${integer(record.fromStep)} to step ${integer(record.toStep)}, ${record.skippedSteps === undefined ? 'to undo invalid work' : `after a loss spike: ${record.reason}`}.`,
+        `The job returns from step ${memory.merged.at(record.fromStep)} to step ${memory.merged.at(record.toStep)}, ${record.skippedSteps === undefined ? 'to undo invalid work' : `after a loss spike: ${record.reason}`}.`,
       );
     case 'evaluation-given-up':
-      return withDetail('warn', `Step ${integer(record.runStep)}: the model could not be validated.`);
+      return withDetail('warn', `Step ${memory.merged.at(record.runStep)}: the model could not be validated.`);
     case 'rl-validation':
-      return [{ level: 'info', text: `Step ${integer(record.runStep)}: held-out reward ${record.reward.toFixed(4)}.` }];
+      return [
+        {
+          level: 'info',
+          text: `Step ${memory.merged.at(record.runStep)}: held-out reward ${record.reward.toFixed(4)}.`,
+        },
+      ];
     case 'rl-warning':
       return [{ level: 'warn', text: withMachineNames(describeRecord(record)!, memory) }];
     default:

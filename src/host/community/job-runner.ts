@@ -9,7 +9,7 @@ import { writeReport } from '../../run/views/write-report.ts';
 import { writeComparison } from '../../run-folder/comparison-file.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { integer, lossFigure } from '../../util/format.ts';
+import { lossFigure } from '../../util/format.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
@@ -86,7 +86,7 @@ export class JobRunner {
       this.#log(run, text, level);
     if (line.kind !== 'record' || line.record.kind !== 'evaluation' || !Number.isFinite(line.record.loss)) return;
     const { runStep: step, loss: validationLoss } = line.record;
-    const message = `Step ${integer(step)}: validation loss ${lossFigure(validationLoss, 4)}.`;
+    const message = `Step ${this.#jobLog.stepAt(run, step)}: validation loss ${lossFigure(validationLoss, 4)}.`;
     const { store } = this.#services;
     void store
       .log(run, 'info', message, { step, validationLoss })

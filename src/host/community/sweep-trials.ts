@@ -1,6 +1,6 @@
 /** Interactions between a sweep's trials: better ones stop a poor one, and an ended one passes on its budget. */
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { integer } from '../../util/format.ts';
+import { percent } from '../../util/format.ts';
 import { type Budgets, transferOf } from './budgets.ts';
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
@@ -28,7 +28,7 @@ export async function judgeTrial(store: JobStore, id: string, step: number, loss
     await store.log(
       id,
       'info',
-      `At step ${integer(step)}, the trial ranks ${rank} of the ${of} that have come this far, and ${stops ? 'stops' : 'continues'}.`,
+      `After ${percent(point.fraction)} of its steps, the trial ranks ${rank} of the ${of} that have come this far, and ${stops ? 'stops' : 'continues'}.`,
     );
   await store.update(id, (now) => ({
     trial: { ...now.trial!, rungs },

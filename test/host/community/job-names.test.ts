@@ -76,6 +76,17 @@ it("logs a machine's day by its name, and the protocol as details", () => {
   ]);
 });
 
+it("logs steps in the count of the job's progress", () => {
+  const log = new JobLog();
+  const entries = [
+    { kind: 'merge', runStep: 10, mergedSteps: 21 },
+    { kind: 'merge', runStep: 20, mergedSteps: 39 },
+    { kind: 'rollback', fromStep: 20, toStep: 10, mergedSteps: 21, islands: [], reason: 'why' },
+  ].flatMap((record) => log.entriesOf('job', { kind: 'record', record } as unknown as ServeLine));
+  expect(entries[0]!.text).toContain('returns from step 39 to step 21');
+  expect([0, 5, 10].map((step) => log.stepAt('job', step))).toEqual(['0', '5 per island', '21']);
+});
+
 it('does not log a pause of a machine that starts on standby', () => {
   const log = new JobLog();
   const entries = ['joining', 'away', 'training', 'away', 'training'].flatMap((status) => {

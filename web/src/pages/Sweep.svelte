@@ -2,7 +2,7 @@
   import { lossFigure } from '../../../src/util/format.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api-schemas/sweeps.ts';
-  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
+  import { jobProgressOf, runStepUnit } from '../../../src/api-schemas/progress.ts';
   import Chart from '../charts/Chart.svelte';
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
@@ -105,11 +105,12 @@
   </div>
   <Figures {figures} />
   {#if drawn.x.length > 1}
+    {@const unit = trials.map((trial) => runStepUnit({ progress: { ...jobProgressOf(trial), tokens: trial.tokens }, runStep: trial.step, steps: trial.steps })).find(Boolean) ?? ''}
     <Chart
-      title="Validation loss vs. steps"
+      title="Validation loss vs. steps{unit}"
       description={sentence}
       keys={drawn.legend}
-      columns={[{ name: 'Step', values: drawn.x, format: integer }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
+      columns={[{ name: `Step${unit}`, values: drawn.x, format: integer }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
     >
       <Lines x={drawn.x} lines={drawn.lines.toReversed()} height={320} formatX={integer} formatY={short} />
     </Chart>
@@ -130,12 +131,13 @@
         </thead>
         <tbody>
           {#each trials as trial (trial.id)}
+            {@const { steps, totalSteps } = jobProgressOf(trial)}
             <tr class:best={trial === best}>
               <th scope="row"><a href="/jobs/{encodeURIComponent(trial.id)}">{trial.name}</a></th>
               <td class="number">{trial.validationLoss == null ? '–' : lossFigure(trial.validationLoss, 4)}</td>
               {#each keys as key (key)}<td class="number">{shown(trial.values[key])}</td>{/each}
               <td><div class="state"><State state={trial.state} /> {#if trial.state === 'stopped'}<span class="small muted">{STOPS[trial.status.reason] ?? ''}</span>{/if}</div></td>
-              <td class="number">{integer(trial.step)}{trial.steps === 0 || isEndless(trial.steps) ? '' : ` of ${integer(trial.steps)}`}</td>
+              <td class="number">{integer(steps)}{totalSteps ? ` of ${integer(totalSteps)}` : ''}</td>
               {#if sweep.budgetMicro !== null}<td class="number">{credits(trial.spentMicro)}</td>{/if}
             </tr>
           {/each}

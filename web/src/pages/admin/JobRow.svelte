@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { HostedJob } from '../../../../src/api-schemas/community.ts';
-  import { isEndless } from '../../../../src/protocol/run-file/endless.ts';
+  import { jobProgressOf } from '../../../../src/api-schemas/progress.ts';
   import { integer } from '../../../../src/util/format.ts';
   import { remove, send } from '../../data/api.ts';
   import { dateOf, upcomingTime } from '../../data/text.ts';
@@ -12,6 +12,7 @@
 
   /** A job in one of the operator's lists: whose it is, where it trains or why it waits, and how to end it. */
   const { job, machineNames = [], changed }: { job: HostedJob; machineNames?: readonly string[]; changed: () => Promise<unknown> } = $props();
+  const { steps, totalSteps } = $derived(jobProgressOf(job));
 
   async function end() {
     await (job.endedAtS === null ? send(jobPath(job.id, 'cancel'), {}) : remove(jobPath(job.id)));
@@ -29,9 +30,9 @@
       {#if machineNames.length > 0}<span>on {machineNames.join(', ')}</span>{/if}
     </p>
     {#if job.state !== 'succeeded'}<p class="small"><Message text={job.error?.what ?? reasonOf(job)} /></p>{/if}
-    {#if job.endedAtS === null && job.step > 0 && !isEndless(job.steps)}
-      <p class="small muted">Step {integer(job.step)} of {integer(job.steps)}{job.endsAtS === null ? '' : `, expected to end ${upcomingTime(job.endsAtS)}`}</p>
-      <Bar used={job.step} total={job.steps} />
+    {#if job.endedAtS === null && steps > 0 && totalSteps !== null}
+      <p class="small muted">Step {integer(steps)} of {integer(totalSteps)}{job.endsAtS === null ? '' : `, expected to end ${upcomingTime(job.endsAtS)}`}</p>
+      <Bar used={steps} total={totalSteps} />
     {/if}
   </div>
   {#if job.endedAtS !== null}

@@ -1,6 +1,6 @@
 /**
  * Takes screenshots of the dashboard's pages in light and dark themes at desktop and phone sizes, for the existing runs
- * and for an empty runs folder.
+ * and for an empty runs folder. It also renews docs/images/provider.png, which `--only provider` selects.
  *
  * Usage: npm run screenshots -- [--runs FOLDER] [--run NAME] [--only PAGE] [--out FOLDER]
  */
@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { openDashboard } from '../test/open-dashboard.mjs';
+import { shootProvider } from './provider-screenshot.mjs';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const { values } = parseArgs({
@@ -61,9 +62,10 @@ async function shoot(dashboard) {
     }
 }
 
+if ((values.only ?? 'provider') === 'provider') await shootProvider(path.join(root, 'docs/images/provider.png'));
 mkdirSync(values.out, { recursive: true });
 const empty = mkdtempSync(path.join(tmpdir(), 'heliotrope-empty-'));
-for (const folder of [values.runs, empty]) {
+for (const folder of values.only === 'provider' ? [] : [values.runs, empty]) {
   const dashboard = await openDashboard(folder);
   try {
     await shoot(dashboard);

@@ -27,7 +27,9 @@ stop: { epochs: 3 } # num_train_epochs=3
 function accepted({ approximate, combined, isSame, unused, values }: Rule): string {
   if (unused !== undefined) return 'Not used';
   const exact = combined ?? (isSame ? 'Yes' : values === undefined ? 'No' : valuesOf(Object.keys(values)));
-  return approximate === undefined ? exact : `${exact}; ${approximate.others} with a warning`;
+  return approximate === undefined
+    ? exact
+    : `${exact === 'No' ? '' : `${exact}; `}${approximate.others} with a warning`;
 }
 
 function valuesOf(texts: readonly string[]): string {

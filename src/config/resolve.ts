@@ -15,6 +15,7 @@ import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
 import { mergingOf } from './defaults/outer-defaults.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
+import { intervalsInMerges, scheduleInSteps } from './defaults/step-units.ts';
 import { isMapping, type Mapping, withTableDefaults } from './defaults/table-defaults.ts';
 import { tableSizeDefaults } from './defaults/table-size-defaults.ts';
 import { sequenceDefaults, validationDefaults } from './defaults/validation-defaults.ts';
@@ -78,7 +79,9 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   const merging = mergingOf(file, facts);
   const inner = innerDefaults(file, merging, facts);
   choose([...merging.choices, ...inner]);
+  choose(scheduleInSteps(file), {});
   choose(validationDefaults(file, jobSchema.parse(file), merging, facts));
+  choose(intervalsInMerges(file), {});
   if (facts.data !== undefined && !assignsWork(file as Job))
     choose([because('islands with fixed shards cannot share their steps', 'stop', { totalSteps: undefined })], {});
 

@@ -50,6 +50,7 @@ const COMBINED = { combined: 'Yes' };
 const FLAG = { combined: 'Only as a flag' };
 const ADAMW = { 'inner.optimizer': 'adamw' };
 const CONSTANT = { 'inner.schedule': 'constant' };
+const DECAYS = { 'inner.minLrRatio': 0, 'inner.zeroBased': true };
 const flagFor = (key: string, value: unknown): Rule => ({ values: { true: { [key]: value }, false: {} } });
 /** A setting that can have only the values that describe what Heliotrope does anyway. */
 const only = (why: string, instead: string, ...values: readonly string[]): Rule => ({
@@ -69,7 +70,10 @@ const TRACKERS = ['none', ...BOTH, [], ['tensorboard'], ['mlflow'], BOTH, BOTH.t
 ]);
 const NEEDS_LOOP = 'It needs your own training loop (docs/guides/pytorch.md).';
 
-const MERGES = 'It counts merges, each of outer.innerSteps steps.';
+const EVAL_STRATEGY = {
+  note: 'A fine-tune validates about once per epoch, unless evaluation.everySteps is set.',
+  rule: only('The strategies are steps, epoch and no.', "eval_strategy='epoch'", 'steps', 'epoch', 'no'),
+};
 const OWN_LOOP = 'For that, join the run from your own training loop (docs/guides/pytorch.md).';
 
 /** By the class that declares the setting. The TRL classes inherit those of `TrainingArguments`. */
@@ -114,13 +118,13 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     {
       name: 'lr_scheduler_type',
       key: 'inner.schedule',
-      note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1 and inner.minLrRatio 0.',
+      note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1, inner.minLrRatio 0 and inner.zeroBased.',
       rule: {
         values: {
-          linear: { 'inner.schedule': 'wsd', 'inner.decayRatio': 1, 'inner.minLrRatio': 0 },
-          cosine: { 'inner.schedule': 'cosine', 'inner.minLrRatio': 0 },
+          linear: { 'inner.schedule': 'wsd', 'inner.decayRatio': 1, ...DECAYS },
+          cosine: { 'inner.schedule': 'cosine', ...DECAYS },
           constant: CONSTANT,
-          constant_with_warmup: CONSTANT,
+          constant_with_warmup: { ...CONSTANT, 'inner.zeroBased': true },
         },
         why: 'The schedules are linear, cosine and constant.',
         instead: "lr_scheduler_type='cosine'",
@@ -132,7 +136,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       note: 'See also inner.decayRatio and inner.holdSteps.',
       rule: { why: 'The schedule has keys of its own.', instead: "inner={'minLrRatio': 0.1}", skipsDefault: true },
     },
-    { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.', rule: SAME },
+    { name: 'warmup_steps', key: 'inner.warmupSteps', rule: SAME },
     { name: 'weight_decay', key: 'inner.weightDecay', rule: SAME },
     { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first value.', rule: COMBINED },
     { name: 'adam_beta2', key: 'inner.betas', note: 'It is the second value.', rule: COMBINED },
@@ -148,10 +152,17 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     { name: 'fp16', key: 'inner.precision', note: 'Set it to float16.', rule: flagFor('inner.precision', 'float16') },
     { name: 'gradient_checkpointing', key: 'inner.gradientCheckpointing', rule: { ...SAME_IF_SET, isOnInTrl: true } },
     { name: 'activation_checkpointing', key: 'inner.gradientCheckpointing', rule: { ...SAME_IF_SET, isOnInTrl: true } },
-    { name: 'eval_steps', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
-    { name: 'eval_strategy', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
-    { name: 'save_steps', key: 'checkpoints.everyMerges', note: MERGES, rule: UNUSED },
-    { name: 'save_strategy', key: 'checkpoints.everyMerges', note: MERGES, rule: UNUSED },
+    { name: 'eval_steps', key: 'evaluation.everySteps', rule: SAME_IF_SET },
+    { name: 'eval_strategy', ...EVAL_STRATEGY },
+    { name: 'save_steps', key: 'checkpoints.everySteps', rule: SAME_IF_SET },
+    {
+      name: 'save_strategy',
+      note: 'Checkpoints are always saved; checkpoints.everySteps sets their interval.',
+      rule: orDropped(
+        'no|epoch|best',
+        only('Checkpoints are saved in the run folder, and save_steps sets their interval.', 'save_steps=50', 'steps'),
+      ),
+    },
     { name: 'save_total_limit', key: 'checkpoints.keep', rule: SAME },
     { name: 'load_best_model_at_end', key: 'checkpoints.keepBest', rule: SAME },
     { name: 'run_name', key: 'name', rule: SAME },
@@ -186,7 +197,19 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
         instead: "report_to='tensorboard'",
       },
     },
-    { name: 'logging_steps', note: 'Every merge is logged in metrics.jsonl and to reportTo.', rule: UNUSED },
+    {
+      name: 'logging_steps',
+      note: 'Every merge is logged in metrics.jsonl and to reportTo.',
+      rule: {
+        approximate: {
+          patterns: { '[\\d.]+': {} },
+          others: 'Any number',
+          warning: 'The loss is logged in metrics.jsonl at every merge. To choose those steps, set outer.innerSteps.',
+        },
+        why: 'It is not a number.',
+        instead: 'logging_steps=10',
+      },
+    },
     {
       name: 'resume_from_checkpoint',
       note: 'Use `heliotrope train --resume NAME`.',
@@ -232,6 +255,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     { name: 'dataset_text_field', key: 'data.field', rule: SAME_IF_SET },
     { name: 'chat_template_path', key: 'tokenizer.chatTemplate', rule: SAME },
     {
+      name: 'eos_token',
+      note: "Answers end with the chat template's own token.",
+      rule: orDropped('.+', only("Answers end with the chat template's own token.", 'eos_token=None')),
+    },
+    {
       name: 'completion_only_loss',
       note: 'Records with a prompt and a completion are trained on the completion.',
       rule: only('Prompts are never trained on.', 'completion_only_loss=True', 'true'),
@@ -267,6 +295,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       key: 'model.quantization',
       note: 'Set it to nf4.',
       rule: flagFor('model.quantization', 'nf4'),
+    },
+    {
+      name: 'bnb_4bit_quant_type',
+      note: 'The 4-bit type is nf4.',
+      rule: only('The 4-bit type is nf4.', "bnb_4bit_quant_type='nf4'", 'nf4'),
     },
     {
       name: 'load_in_8bit',
@@ -318,17 +351,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
   { name: 'max_seq_length', key: 'sequenceLength', rule: SAME },
   { name: 'seq_len', key: 'sequenceLength', rule: SAME },
   { name: 'block_size', key: 'sequenceLength', rule: SAME },
-  {
-    name: 'warmup_ratio',
-    key: 'inner.warmupSteps',
-    note: 'Multiply the ratio by stop.steps.',
-    rule: {
-      combined: 'With `max_steps`',
-      values: { '0': { 'inner.warmupSteps': 0 }, '0.0': { 'inner.warmupSteps': 0 } },
-      why: 'It is not a fraction.',
-      instead: 'warmup_steps=10',
-    },
-  },
+  { name: 'warmup_ratio', key: 'inner.warmupSteps', rule: SAME },
   {
     name: 'logging_dir',
     key: 'reportTo',
@@ -366,7 +389,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     },
   })),
   { name: 'lora_modules_to_save', key: 'model.lora.modulesToSave', rule: SAME },
-  { name: 'evaluation_strategy', key: 'evaluation.everyMerges', note: MERGES, rule: UNUSED },
+  { name: 'evaluation_strategy', ...EVAL_STRATEGY },
   ...['attn_implementation', 'overwrite_output_dir', 'save_only_model', 'tf32', 'trust_remote_code'].map((name) => ({
     name,
     rule: UNUSED,
@@ -386,11 +409,24 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     rule: { combined: 'Only in Python', why: 'It is not a function.' },
   },
   {
+    name: 'quantization_config',
+    key: 'model.quantization',
+    rule: {
+      combined: '`BitsAndBytesConfig`, in Python',
+      why: 'It is not from bitsandbytes.',
+      instead: 'load_in_4bit=True',
+    },
+  },
+  {
     name: 'compute_metrics',
     note: 'The summary has the metrics of the task.',
     rule: { why: 'result.summary has the metrics of the task, and result.predict gives predictions.' },
   },
-  { name: 'callbacks', note: OWN_LOOP, rule: { combined: '`EarlyStoppingCallback`, in Python', why: NEEDS_LOOP } },
+  {
+    name: 'callbacks',
+    note: 'For early stopping, set stop.patience.',
+    rule: { combined: 'Only in Python', why: 'It is not a list.', instead: 'callbacks=[]' },
+  },
   { name: 'data_collator', note: OWN_LOOP, rule: { why: NEEDS_LOOP } },
   { name: 'num_hidden_layers', key: 'model.layers', rule: SAME },
   { name: 'num_attention_heads', key: 'model.heads', rule: SAME },
@@ -423,6 +459,7 @@ export const UNUSED_PATTERN = [
   'use_liger_kernel|liger_kernel_config|use_cache|auto_find_batch_size|project|debug|do_predict|pad_token',
   'prediction_loss_only|batch_eval_metrics|enable_jit_checkpoint|padding_free|packing_strategy|shuffle_dataset',
   'skip_memory_metrics|full_determinism|group_by_length|length_column_name|activation_offloading|label_names',
+  'lora_task_type|use_bnb_nested_quant|device_map',
 ].join('|');
 
 const ALL_SETTINGS = [...Object.values(FOREIGN_SETTINGS).flat(), ...CUSTOMARY_SETTINGS];

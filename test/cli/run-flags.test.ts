@@ -105,7 +105,7 @@ it.each([
   ],
   [
     'chats.yaml --per_device_train_batch_size 2 --gradient_accumulation_steps 4 --max_steps 25 --warmup_ratio 0.1 --bf16 --no_gradient_checkpointing seed=3',
-    'data: chats.jsonl, batchSize: 8, seed: 3, stop: {steps: 25}, inner: {microBatches: 4, warmupSteps: 3, precision: bfloat16, gradientCheckpointing: false}',
+    'data: chats.jsonl, batchSize: 8, seed: 3, stop: {steps: 25}, inner: {microBatches: 4, warmupSteps: 0.1, precision: bfloat16, gradientCheckpointing: false}',
   ],
   ['chats.yaml --packing --lora_dropout 0.05 --torch_compile --report_to wandb', 'data: chats.jsonl, reportTo: none'],
   [
@@ -201,7 +201,7 @@ it.each([
   ['train chats.yaml --lora_dropout 5 --report_to', 'Use --lora_dropout 0.\n      - --report_to: The trackers'],
   ['train chats.yaml --lr 1 --learning_rate 2', 'also sets inner.learningRate'],
   ['serve --config sft.yaml --lora_r many', '--lora_r: model.lora.rank is "many"'],
-  ['submit sft.yaml --warmup_ratio 0.1', 'use --warmup_steps 10'],
+  ['submit sft.yaml --warmup_ratio 1.5', 'or a fraction below 1'],
   ['serve --data chats.jsonl --lr fast', '--lr fast: inner.learningRate is "fast"'],
   ['serve chats.yaml seed=x', '--set seed=x: seed is "x"'],
   ['serve --model a/b', 'heliotrope chat a/b --serve'],
@@ -211,7 +211,9 @@ it.each([
   ['runs submit sweep.yaml --lr 1', '--lr 1: sweep.parameters also sets inner.learningRate'],
   ['train chats', 'heliotrope train --resume chats'],
   ['serve chats', 'heliotrope chat chats --serve'],
-  ['run none', 'heliotrope chat none'],
+  ['run none', 'name a run or a Hugging Face model'],
+  ['run a/b --verbose', 'use: --json'],
+  ['stop chats', 'heliotrope runs stop RUN'],
 ])('`%s` fails with "%s"', async (line, expected) => {
   const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   try {

@@ -32,6 +32,12 @@ _compat.install()
 
 def __getattr__(name: str) -> Any:
     """Import on first use, so that only `join` needs PyTorch."""
+    if name in ("Trainer", "SFTTrainer", "DPOTrainer", "SFTConfig", "DPOConfig"):
+        # `from … import` would hide the message of an AttributeError.
+        raise ImportError(
+            f"heliotrope has no {name}. Pass the trainer's arguments, with TRL's own config, to a function: "
+            "heliotrope.train(model=MODEL, train_dataset=dataset, args=trl.SFTConfig())"
+        )
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'heliotrope' has no attribute {name!r}")
     try:

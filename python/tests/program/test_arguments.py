@@ -46,16 +46,19 @@ def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> N
     datasets = pytest.importorskip("datasets")
     whole = datasets.Dataset.from_list(RECORDS)
     splits = datasets.DatasetDict(train=whole.select([2, 0]), validation=whole.select([1]), test=whole)
-    keys = keys_of(tmp_path, data=splits)
+    with pytest.warns(UserWarning, match="not used: test"):
+        keys = keys_of(tmp_path, data=splits)
+    del splits["test"]
     assert lines_in(keys["data"]) == [RECORDS[2], RECORDS[0]]
     assert lines_in(keys["data.validation"]) == [RECORDS[1]]
     section = keys_of(tmp_path, data={"paths": splits})["data"]
     assert section == {"paths": keys["data"], "validation": keys["data.validation"]}
-    assert (
-        keys_of(tmp_path, data={"validation": "own.txt", "paths": splits})["data"]["validation"] == "own.txt"
-    )
-    with pytest.warns(UserWarning, match="Only the train split"):
-        assert list(keys_of(tmp_path, data=datasets.DatasetDict(train=whole, test=whole))) == ["data"]
+    with pytest.warns(UserWarning, match="not used: validation"):
+        section = keys_of(tmp_path, data={"validation": "own.txt", "paths": splits})["data"]
+    assert section["validation"] == "own.txt"
+    splits = whole.train_test_split(1)
+    with pytest.warns(UserWarning, match="The test split of data is the validation data"):
+        assert lines_in(keys_of(tmp_path, data=splits)["data.validation"]) == splits["test"].to_list()
     upper = whole.with_transform(lambda batch: {"text": [text.upper() for text in batch["text"]]})
     assert lines_in(keys_of(tmp_path, data=upper)["data"])[1:] == [{"text": "TWO"}, {"text": "THREE"}]
 

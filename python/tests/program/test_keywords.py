@@ -1,6 +1,7 @@
 """The settings of the real classes of transformers, TRL and PEFT become run-file keys."""
 
 import dataclasses
+import itertools
 import json
 import pkgutil
 import re
@@ -12,6 +13,7 @@ import pytest
 
 import heliotrope
 from heliotrope import HelioError
+from heliotrope.builtin.schedule import schedule_factor
 from heliotrope.program.keywords import _table, translate
 from tests.hosts import HELIOTROPE, ROOT, needs_host
 
@@ -77,7 +79,7 @@ def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
     assert (keys["stop.patience"], keys["dpo"], keys["inner.warmupSteps"]) == (
         4,
         {},
-        args.get_warmup_steps(30),
+        0.1,
     )
 
 
@@ -114,13 +116,24 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
         vocab_size=len(tokenizer), max_position_embeddings=64, eos_token_id=0, **sizes
     )
     model = peft.get_peft_model(transformers.LlamaForCausalLM(config), peft.LoraConfig(r=4))
+    logs = []
+
+    class Recorder(transformers.TrainerCallback):
+        def on_log(self, args: Any, state: Any, control: Any, **values: Any) -> None:
+            logs.append({**values["logs"], "step": state.global_step})
+
     result = heliotrope.train(
         model=model,
+        callbacks=[Recorder()],
         processing_class=tokenizer,
         train_dataset=[{"n": n} for n in range(40)],
         formatting_func=lambda row: f"After {row['n']} comes {row['n'] + 1}.",
-        args=trl.SFTConfig("out", max_steps=4, learning_rate=0.02, use_cpu=True),
+        args=trl.SFTConfig("out", max_steps=4, learning_rate=0.02, use_cpu=True, eval_steps=2),
     )
+    assert [each["step"] for each in logs if "eval_loss" in each] == [0, 2, 4]
+    rates = {each["step"]: each["learning_rate"] for each in logs if "loss" in each}
+    # Trainer's linear schedule.
+    assert (rates[2], rates[4]) == pytest.approx((0.015, 0.005))
     assert (result.global_step, result.evaluate()["eval_loss"]) == (
         4,
         result.summary["validationLoss"]["after"],
@@ -162,7 +175,7 @@ def test_a_typical_script_of_trl_is_translated() -> None:
         seed=3,
     )
     lora = peft.LoraConfig(r=16, lora_alpha=32, target_modules=["v_proj", "q_proj"], task_type="CAUSAL_LM")
-    with pytest.warns(UserWarning, match="not used: logging_steps, eval_strategy, eval_steps"):
+    with pytest.warns(UserWarning, match="logging_steps=5: The loss is logged"):
         keys = keys_of(eval_dataset="b.txt", train_dataset="a.txt", args=args, peft_config=lora, r=4, seed=9)
     assert next(iter(keys)) == "data"
     assert keys == {
@@ -173,7 +186,9 @@ def test_a_typical_script_of_trl_is_translated() -> None:
         "inner.learningRate": 2e-4,
         "inner.optimizer": "adamw",
         "stop.steps": 50,
-        "inner.warmupSteps": args.get_warmup_steps(50),
+        "inner.warmupSteps": 0.03,
+        "inner.zeroBased": True,
+        "evaluation.everySteps": 5,
         "inner.schedule": "cosine",
         "inner.minLrRatio": 0,
         "inner.betas": [0.9, 0.95],
@@ -188,6 +203,43 @@ def test_a_typical_script_of_trl_is_translated() -> None:
         "model.lora.alpha": 32,
         "model.lora.targets": ["q_proj", "v_proj"],
     }
+
+
+@needs_host
+def test_schedules_follow_those_of_transformers() -> None:
+    torch = pytest.importorskip("torch")
+    cases = list(itertools.product(("linear", "cosine", "constant_with_warmup"), (0, 3, 0.25), (5, 41)))
+    script = """
+const { resolveRunFile } = await import(process.argv[1] + '/config/run-file.ts');
+const { withOverrides } = await import(process.argv[1] + '/config/overrides.ts');
+console.log(JSON.stringify(JSON.parse(process.argv[2]).map((keys) => {
+  const entries = Object.entries(keys).map(([key, value]) => ({ flag: key, key, value }));
+  return resolveRunFile(JSON.stringify(withOverrides(undefined, entries)), 'run.yaml', '.');
+})));"""
+    keys = [keys_of(data="a", lr_scheduler_type=a, warmup_steps=b, max_steps=c) for a, b, c in cases]
+    node = [*HELIOTROPE[:2], "--input-type=module", "-e", script, (ROOT / "src").as_uri(), json.dumps(keys)]
+    for (name, given, steps), job in zip(cases, json.loads(subprocess.check_output(node)), strict=True):
+        assert "zeroBased" not in job["inner"]
+        warmup = transformers.TrainingArguments(warmup_steps=given, use_cpu=True).get_warmup_steps(steps)
+        optimizer = torch.optim.SGD([torch.zeros(1)], lr=1)
+        factor = transformers.get_scheduler(name, optimizer, warmup, steps).lr_lambdas[0]
+        for step in range(1, steps + 1):
+            ours, theirs = schedule_factor(job, step), factor(step - 1)
+            if step <= warmup or (name == "cosine" and warmup + 1 < step < steps):
+                assert min(theirs, factor(step)) <= ours <= max(theirs, factor(step))
+            else:
+                assert ours == pytest.approx(theirs)
+
+
+def test_a_callback_that_needs_the_model_is_refused_by_its_hook() -> None:
+    hooks = {"on_log": print, "on_step_end": print}
+    (problem,) = problems_of(callbacks=[type("Mine", (transformers.TrainerCallback,), hooks)()])
+    assert re.match(r"callbacks: on_step_end of Mine .* Move that code to on_log", problem)
+
+
+def test_a_quantization_config_selects_qlora() -> None:
+    config = transformers.BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4")
+    assert keys_of(quantization_config=config) == {"model.quantization": "nf4"}
 
 
 def test_flags_are_keywords() -> None:

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../artifacts/model/export-model.ts';
 import { pushModel } from '../../artifacts/model/push-model.ts';
+import { saveModel } from '../../artifacts/model/save-model.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { uploadTarget } from '../../hub/upload.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
@@ -21,6 +22,8 @@ import { hintAtUnknown } from '../common/unknown-command.ts';
 interface ExportCommandOptions extends ExportOptions {
   readonly push?: string;
   readonly public?: boolean;
+  /** `save_model` in Python: saves to this folder, as an adapter if the format is `peft` and that is possible. */
+  readonly saveModel?: string;
 }
 
 export function registerExport({ command, finish, context }: Registrar): void {
@@ -38,6 +41,7 @@ export function registerExport({ command, finish, context }: Registrar): void {
     .option('--out <path>', 'file or folder to write; default: next to the model')
     .option('--push <owner/name>', 'also upload the model and its card to this Hugging Face Hub repository')
     .option('--public', 'with --push: make a new repository public; default: private')
+    .addOption(new Option('--save-model <folder>').conflicts(['out', 'push']).hideHelp())
     .action(async (run: string, options: ExportCommandOptions) => finish(await exportModel(run, options, context())));
   hintAtUnknown(exporting, 'unknownOption', (flag) =>
     /^--(q|outtype)/.test(flag) ? `Use: --format gguf --type ${GGUF_TYPES.join('|')}` : undefined,
@@ -60,6 +64,11 @@ export async function exportModel(
   for (const warning of await modelWarnings(folder)) tell(warning);
   const partial = whyPartial(folder);
   if (partial !== undefined) tell(partial);
+  if (options.saveModel !== undefined) {
+    saveModel(folder, options.saveModel, options.format !== 'peft', tell);
+    if (context.json) printJson({ run, out: path.resolve(options.saveModel) });
+    return 0;
+  }
   const inPyTorch = options.format === 'transformers' && isExternalRun(folder);
   const out = inPyTorch ? copyExternal(folder, options.out) : writeModel(folder, options, context.runs, tell);
   if (!context.json) {

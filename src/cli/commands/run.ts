@@ -53,7 +53,7 @@ export function registerRun(registrar: Registrar): void {
   hintAtUnknown(run, 'unknownCommand', (word) =>
     /\.ya?ml$/.test(word)
       ? `To train: heliotrope train ${shellWord(word)}`
-      : `To chat with a model: heliotrope chat ${shellWord(word)}`,
+      : 'To chat, name a run or a Hugging Face model: heliotrope chat HuggingFaceTB/SmolLM2-135M-Instruct',
   );
 }
 

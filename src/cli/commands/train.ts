@@ -74,7 +74,7 @@ import {
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
 const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
-const { writeModel } = lazyModule(() => import('../../artifacts/model/export-model.ts'));
+const { saveModel } = lazyModule(() => import('../../artifacts/model/save-model.ts'));
 
 export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
   readonly name?: string;
@@ -191,11 +191,8 @@ async function trainHere(
     const kept = (summary.checkpointStep ?? summary.steps) > 0 ? 'Stopped with a checkpoint. ' : '';
     tell(`${kept}To resume: heliotrope train --resume ${runArgument(folder)}`);
   }
-  const out = options.outputDir;
-  if (out !== undefined && summary.status === 'finished' && path.resolve(out) !== path.resolve(folder)) {
-    await writeModel(folder, { format: 'transformers', type: 'f16', out }, runs, tell);
-    tell(`The model for transformers is in ${out}.`);
-  }
+  if (options.outputDir !== undefined && summary.status === 'finished')
+    await saveModel(folder, options.outputDir, false, tell);
   return exitStatusOf(summary);
 }
 

@@ -91,13 +91,9 @@ class Translator {
     if (this.#given.get('max_steps')?.value === -1) this.#take('max_steps');
     // As in transformers.
     if (this.#given.has('max_steps')) this.#take('num_train_epochs');
-    const ratio = ['warmup_ratio', 'warmup_steps'].flatMap((name) => {
-      const value = Number(this.#given.get(name)?.value);
-      return value > 0 && value < 1 ? this.#take(name)! : [];
-    })[0];
+    if (this.#given.get('warmup_steps')?.value === 0 && this.#given.has('warmup_ratio')) this.#take('warmup_steps');
     const usesPeft = this.#take('use_peft');
     this.#takeByTable();
-    if (ratio !== undefined) this.#takeWarmupRatio(ratio);
     this.#takeAdapter(usesPeft);
     this.#multiplyBatch();
     const overrides: Override[] = [];
@@ -200,12 +196,6 @@ class Translator {
     if (resume === undefined || resume.value === false) return;
     if (resume.value === true && isTrain && this.#around.options.on === undefined) this.#options.resumeSame = true;
     else this.#refuse(resume, foreignSetting(resume.name)!.note!);
-  }
-
-  #takeWarmupRatio(ratio: GivenSetting): void {
-    const steps = Number(this.#keys.get('stop.steps')?.value ?? this.#around.options.steps);
-    if (steps > 0) this.#set(ratio, 'inner.warmupSteps', Math.ceil(steps * Number(ratio.value)));
-    else this.#refuse(ratio, "The run's length is not yet known. Add --max_steps, or use --warmup_steps 10 instead.");
   }
 
   #takeAdapter(usesPeft: GivenSetting | undefined): void {

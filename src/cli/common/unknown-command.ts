@@ -24,6 +24,8 @@ export function hintAtUnknown(
 /** Words that other tools have as commands, or that are subcommands here, and the command for each. */
 const GUESSED_COMMANDS = new Map([
   ['rm', 'Delete the folder runs/RUN. On a running host, use: heliotrope runs remove RUN'] as const,
+  ['cp', 'Use: heliotrope export RUN --out FOLDER. Commands take that folder in place of a run.'] as const,
+  ['stop', 'Press Ctrl-C in its terminal. On a running host, use: heliotrope runs stop RUN'] as const,
   ...Object.entries({
     'runs compare RUN RUN': ['compare', 'diff'],
     'chat OWNER/NAME': ['pull'],
@@ -33,8 +35,22 @@ const GUESSED_COMMANDS = new Map([
   }).flatMap(([command, words]) => words.map((word) => [word, `Use: heliotrope ${command}`] as const)),
 ]);
 
-export const hintAtGuessedCommands = (program: Command): Command =>
+/** Ollama's options, after the command that stands for its own. */
+const GUESSED_OPTIONS = new Map(
+  Object.entries({
+    'heliotrope -v': 'Use: heliotrope --version',
+    'chat --verbose': 'For the number of tokens, use: --json',
+    'chat --format': 'Answers cannot be constrained. Remove it, and ask for the format: --system "Answer in JSON."',
+    'chat --keepalive': 'To keep the model loaded, use: heliotrope chat RUN --serve',
+    'status --modelfile': 'This writes a Modelfile: heliotrope export RUN --format gguf',
+  }),
+);
+
+export function hintAtGuessedCommands(program: Command): void {
   hintAtUnknown(program, 'unknownCommand', (word) => GUESSED_COMMANDS.get(word));
+  for (const command of [program, ...program.commands])
+    hintAtUnknown(command, 'unknownOption', (flag) => GUESSED_OPTIONS.get(`${command.name()} ${flag.split('=')[0]}`));
+}
 
 function refuseUnknownCommand(command: Command): void {
   if (command.commands.length === 0 || command.registeredArguments.length > 0) return;

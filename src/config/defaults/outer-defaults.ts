@@ -12,6 +12,7 @@ import { because, type Choice, type Choices } from './choice.ts';
 import type { Facts } from './facts.ts';
 import { elasticFineTuneOf, isFineTune } from './fine-tune-defaults.ts';
 import { coarseCodecIn, type Obstacle, ownSetting, roundFeatures, STEP_KEYS } from './round-features.ts';
+import { roundForIntervals } from './step-units.ts';
 import { fineTunePace } from './validation-defaults.ts';
 
 export interface Merging {
@@ -49,7 +50,9 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const byLength = presetFor().innerSteps;
   const mayShorten = isAuto && isPlainRounds({ ...presetFor(), ...given } as OuterSettings);
   const pace = mayShorten ? fineTunePace(file, byLength, facts) : undefined;
-  const usualSteps = Math.min(byLength, pace ? Math.max(pace.interval, Math.ceil(pace.epoch)) : Infinity);
+  const paced = Math.min(byLength, pace ? Math.max(pace.interval, Math.ceil(pace.epoch)) : Infinity);
+  const fitted = mayShorten ? roundForIntervals(file, paced) : undefined;
+  const usualSteps = fitted ?? paced;
   const { innerSteps = usualSteps } = given;
   const preset = { ...presetFor(innerSteps), innerSteps: usualSteps };
   const planned = { ...preset, ...given } as OuterSettings;
@@ -73,6 +76,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
         ]
       : []),
     usualSteps < byLength && outer('one epoch, as only merged models are validated', { innerSteps: usualSteps }),
+    fitted !== undefined && outer('a divisor of everySteps', { innerSteps: fitted }),
     outer('averaging the last merges helps only endless runs, and long ones with 2-bit updates', {
       tailAverage: tailAverageOf(stop.steps, rounds, twoBits),
     }),

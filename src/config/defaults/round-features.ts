@@ -1,4 +1,5 @@
 /** The features that let rounds follow the islands. Each is on by default, unless a setting conflicts with it. */
+
 import { CONFLICTS } from '../../combinations/conflicts.ts';
 import { FEATURES, type FeatureId } from '../../combinations/features.ts';
 import { withSetting } from '../../combinations/lookup.ts';
@@ -12,6 +13,7 @@ import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { aliasesOf } from '../../util/aliases.ts';
 import { because, type Choice, isOwn } from './choice.ts';
 import { isFineTune } from './fine-tune-defaults.ts';
+import { roundForIntervals } from './step-units.ts';
 
 /** A setting that turns a feature off. One that defines the kind of run is no surprise, and causes no notice. */
 export interface Obstacle {
@@ -102,12 +104,13 @@ export function roundFeatures(
     conflictOf('measured-schedule', run) ??
     obstacle(outer.schedule === 'fixed' && 'outer.schedule fixed', 'the run must repeat exactly');
   const ownRounds = obstacle(ownSetting(file, preset, ROUND_KEYS), 'rounds keep the length that the file sets');
+  const hasIntervals = roundForIntervals(file, preset.innerSteps) !== undefined;
   const isMeasured = decide(
     'schedule',
     'measured',
     'the measured schedule',
     'rounds follow measured speeds and links',
-    general ?? ownRounds,
+    general ?? ownRounds ?? obstacle(hasIntervals && 'everySteps', 'rounds end at those steps', true),
   );
   // With its own rounds and its steps per island, a file prescribes what each island does.
   const hasTotal = stop.totalSteps !== undefined || (islands === 1 && outer.handOver === true);

@@ -115,12 +115,22 @@ export const innerSchema = z
         'inverse-time: the step at which the learning rate starts to decay. Default: 150, or 300 with 2-bit updates and no step limit.',
       ),
     decayShare: share.default(0.2).describe('wsd: fraction of the steps over which the learning rate decays.'),
-    warmUpSteps: warmUpSteps
+    warmUpSteps: z
+      .number()
+      .min(0)
+      .max(1_000_000)
+      .refine((value) => value < 1 || Number.isInteger(value), 'must be a whole number, or a fraction below 1')
       .optional()
       .describe(
-        'Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run, or a tenth of a fine-tune; 0 with `rl`.',
+        'Steps of learning rate warm-up, or below 1, a fraction of the steps. Default: 20, or 10 with 2-bit updates; at most half of the run, or a tenth of a fine-tune; 0 with `rl`.',
       ),
     finalShare: share.default(0.05).describe('Minimum learning rate of the schedule, as a fraction of the peak.'),
+    zeroBased: z
+      .boolean()
+      .optional()
+      .describe(
+        'Count the steps of the schedule from 0, as transformers does, so that the last step is above the minimum. It adjusts warmupSteps, decayRatio and minLrRatio. The linear decay is then exact; the warm-up and cosine differ by less than one step.',
+      ),
     clipNorm: positive
       .optional()
       .describe(

@@ -76,6 +76,13 @@ const everyMerges = (what: string, defaultMerges: number, note = '') =>
       `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}; ${2 * defaultMerges} with the short rounds of the default 2-bit strategy; 10 with \`rl\`.${note}`,
     );
 
+const everySteps = (what: string) =>
+  positive
+    .optional()
+    .describe(
+      `${what} every this many steps per island, or below 1, this fraction of the steps. With several islands, it is rounded to whole merges.`,
+    );
+
 export const DEFAULT_TIME_SHARES = { evaluation: 0.03, checkpoints: 0.01 } as const;
 
 const maxTimeShare = (what: string, defaultShare: number) =>
@@ -92,6 +99,7 @@ const evaluationSchema = z.strictObject({
     DEFAULT_MERGE_INTERVALS.evaluation,
     ' A fine-tune validates about once per epoch, and more often on large data sets. Other runs lengthen the interval to stay within maxTimeShare.',
   ),
+  everySteps: everySteps('Validate'),
   maxTimeShare: maxTimeShare('validation', DEFAULT_TIME_SHARES.evaluation),
   tokens: count(100_000_000)
     .default(DEFAULT_EVALUATION_TOKENS)
@@ -102,6 +110,7 @@ const evaluationSchema = z.strictObject({
 
 const checkpointsSchema = z.strictObject({
   everyMerges: everyMerges('Save a checkpoint', DEFAULT_MERGE_INTERVALS.checkpoints),
+  everySteps: everySteps('Save a checkpoint'),
   maxTimeShare: maxTimeShare('checkpoints', DEFAULT_TIME_SHARES.checkpoints),
   keep: count(1_000).default(2).describe('Number of most recent checkpoints to keep.'),
   keepBest: z
@@ -381,10 +390,14 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
 }
 
 function checkFineTuning(
-  { islands, model, data, rl, dpo, stop, checkpoints }: RunFile,
+  { islands, model, data, rl, dpo, stop, evaluation, checkpoints }: RunFile,
   context: z.RefinementCtx,
 ): void {
   const refuse = (path: string[], message: string): void => context.addIssue({ code: 'custom', path, message });
+  // With `rl`, everyMerges has its default by now.
+  for (const [section, { everySteps, everyMerges, maxTimeShare }] of Object.entries({ evaluation, checkpoints }))
+    if (everySteps !== undefined && rl === undefined && (everyMerges ?? maxTimeShare) !== undefined)
+      refuse([section, 'everySteps'], 'cannot be combined with everyMerges or maxTimeShare: keep one of them');
   if (stop.epochs !== undefined && (data?.private === true || model.architecture === 'external'))
     refuse(
       ['stop', 'epochs'],

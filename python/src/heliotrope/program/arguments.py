@@ -144,11 +144,12 @@ class _Converter:
                 and not key.lower().endswith(("validation", "file"))
                 and data.is_splits(value)
             ):
-                value, validation = data.splits_of(value, key)
                 # The sibling of `paths` or `table`, unless the caller names other validation data.
                 sibling = re.sub(r"\.?(paths|table)$", "", name) + ".validation"
                 sibling = sibling.lstrip(".")
-                if validation is not None and sibling not in section:
+                has_own = section.keys() & {sibling, f"{sibling}Fraction"}
+                value, validation = data.splits_of(value, key, needs_validation=not has_own)
+                if validation is not None:
                     converted[sibling] = self.value(validation, f"{prefix}{sibling}")
             converted[str(name)] = self.value(value, key)
         return converted

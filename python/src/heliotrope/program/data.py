@@ -26,7 +26,7 @@ DATA_KEYS = frozenset(
     }
 )
 # In order of preference.
-_VALIDATION_SPLITS = ("validation", "valid", "val", "dev", "eval")
+_VALIDATION_SPLITS = ("validation", "valid", "val", "dev", "eval", "test")
 # The keys of a `data` section that take lists. `text` and `target` are also usual names of columns.
 _LIST_KEYS = frozenset({"paths", "table", "sources", "phases", "validation", "columns"})
 _PATH = re.compile(
@@ -79,19 +79,21 @@ def _matches(pattern: str) -> bool:
     return "*" in pattern and next(glob.iglob(pattern), None) is not None
 
 
-def splits_of(splits: Mapping[str, Any], key: str) -> tuple[Any, Any]:
-    """The training split, and the validation split or None. A test split is never used."""
+def splits_of(splits: Mapping[str, Any], key: str, *, needs_validation: bool) -> tuple[Any, Any]:
+    """The training split, and the validation split or None. A test split serves if there is no other."""
     if "train" not in splits:
         raise HelioError(
             "HELIO-1003",
             f"{key} has no split named train, but: {', '.join(map(str, splits)) or 'none'}.",
             'Pass one split, as in dataset["NAME"].',
         )
-    validation = next((splits[name] for name in _VALIDATION_SPLITS if name in splits), None)
-    if validation is None and len(splits) > 1:
-        message = f"Only the train split of {key} is used. To validate on another, name it `validation`."
+    name = next((each for each in _VALIDATION_SPLITS if each in splits and needs_validation), None)
+    if name == "test":
+        message = f"The test split of {key} is the validation data, so it also selects the best model."
         warnings.warn(message, stacklevel=1)
-    return splits["train"], validation
+    if unused := [str(each) for each in splits if each not in ("train", name)]:
+        warnings.warn(f"These splits of {key} are not used: {', '.join(unused)}.", stacklevel=1)
+    return splits["train"], None if name is None else splits[name]
 
 
 def store(records: Any, key: str, runs: Path, *, is_table: bool, column: str = "text") -> Path:

@@ -15,13 +15,14 @@ import math
 import os
 import re
 import warnings
-from collections.abc import Mapping, Sized
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import UNSUPPORTED_OPTIONS, Settings, leaves_of
-from heliotrope.program.data import DATA_KEYS, is_records, is_splits
+from heliotrope.program.callbacks import problem_of
+from heliotrope.program.data import DATA_KEYS
 from heliotrope.program.formatting import formatted
 from heliotrope.program.models import LoadedModel, config_of, library, tokenizer_changes
 from heliotrope.program.records import is_from
@@ -51,6 +52,7 @@ class Keywords:
     # `output_dir` and `hub_model_id`.
     outputs: dict[str, Any] = dataclasses.field(default_factory=dict)
     resume: Any = None
+    callbacks: list[Any] = dataclasses.field(default_factory=list)
 
 
 @functools.cache
@@ -294,14 +296,26 @@ class _Translation:
         if isinstance(options, Mapping) and options.keys() <= _LOADING_OPTIONS:
             del given["model_init_kwargs"]
             self._notices.append("model_init_kwargs is not used: each island chooses how to load the model.")
+        if "BitsAndBytesConfig" in _classes_of(given.get("quantization_config")):
+            is_4bit = given.pop("quantization_config").load_in_4bit
+            given["load_in_4bit" if is_4bit else "load_in_8bit"] = True
         if given.get("use_rslora") is True and isinstance(rank := given.get("lora_r", given.get("r")), int):
             given |= {"use_rslora": False, "lora_alpha": given.get("lora_alpha", 8) * math.sqrt(rank)}
-        if isinstance(callbacks := given.get("callbacks"), list | tuple):
-            for each in callbacks:
-                if type(each).__name__ != "EarlyStoppingCallback" or each.early_stopping_threshold:
-                    return
+        if isinstance(given.get("callbacks"), list | tuple):
+            self._take_callbacks(given.pop("callbacks"), own)
+
+    def _take_callbacks(self, callbacks: Sequence[Any], own: Mapping[str, Any]) -> None:
+        for each in callbacks:
+            if type(each).__name__ == "EarlyStoppingCallback":
                 self._set("callbacks", "stop.patience", each.early_stopping_patience, own)
-            del given["callbacks"]
+                if each.early_stopping_threshold:
+                    self._notices.append("early_stopping_threshold is not used: any lower loss counts.")
+            elif self._function != "train":
+                self._problems.append("callbacks: Only heliotrope.train calls them. Use `report_to=`.")
+            elif problem := problem_of(each):
+                self._problems.append(f"callbacks: {problem}")
+            else:
+                self._result.callbacks.append(each)
 
     def _format(self, given: dict[str, Any]) -> None:
         if not callable(given.get("formatting_func")):
@@ -314,26 +328,6 @@ class _Translation:
                     values[name], is_used = formatted(values[name], function, name), True
         if not is_used or any(key.startswith("data") for key in self._settings):
             self._problems.append("formatting_func: Pass its data as `train_dataset=` and `eval_dataset=`.")
-
-    def _planned_steps(self, given: Mapping[str, Any], own: Mapping[str, Any]) -> Any:
-        """As transformers counts them. None if the number of records is unknown."""
-        steps = given.get("max_steps", own.get("stop.steps", self._result.flags.get("steps")))
-        data = given.get("train_dataset", self._own.get("data"))
-        data = data.get("train") if data is not None and is_splits(data) else data
-        if (
-            steps is not None
-            or not is_records(data)
-            or isinstance(data, Mapping)
-            or not isinstance(data, Sized)
-        ):
-            return steps
-        epochs = next(
-            (given[name] for name in ("epochs", "num_epochs", "num_train_epochs") if name in given), 3
-        )
-        batch = own.get(
-            "batchSize", given.get("batch_size", given.get("per_device_train_batch_size", _BATCH))
-        )
-        return math.ceil(own.get("stop.epochs", epochs) * math.ceil(len(data) / batch))
 
     def _combine(self, given: dict[str, Any], own: Mapping[str, Any]) -> None:
         """Applies the rules that involve several settings or no run-file key, and removes those settings."""
@@ -356,15 +350,8 @@ class _Translation:
         if given.keys() & {"adam_beta1", "adam_beta2"}:
             betas = [given.pop("adam_beta1", _BETAS[0]), given.pop("adam_beta2", _BETAS[1])]
             self._set("adam_beta1", "inner.betas", betas, own)
-        name = "warmup_ratio" if "warmup_ratio" in given else "warmup_steps"
-        if isinstance(ratio := given.get(name), float) and 0 < ratio < 1:
-            del given[name]
-            steps = self._planned_steps(given, own)
-            if isinstance(steps, int):
-                self._set(name, "inner.warmupSteps", math.ceil(steps * ratio), own)
-            else:
-                remedy = "Pass max_steps too, or a number of steps, as in `warmup_steps=10`."
-                self._problems.append(f"{name}={ratio}: The run's length is not yet known. {remedy}")
+        if "warmup_ratio" in given and given.get("warmup_steps") == 0:
+            del given["warmup_steps"]
         if given.pop("use_cpu", False) and self._function == "train":
             self._result.flags["device"] = "cpu"
         self._result.resume = given.pop("resume_from_checkpoint", None) or None

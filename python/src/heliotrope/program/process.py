@@ -11,7 +11,7 @@ import sys
 import tempfile
 import threading
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -52,9 +52,11 @@ class Process:
         settings: Sequence[Mapping[str, Any]] = (),
         progress: Progress | None = None,
         variables: Mapping[str, str] | None = None,
+        on_record: Callable[[Mapping[str, Any]], bool] | None = None,
     ) -> None:
         """:param settings: run-file keys, of which later ones replace earlier ones
         :param variables: additions to the environment
+        :param on_record: `wait` calls it for each report of a loss, and stops the program if it returns True
         """
         command = [*find_program("This function"), *arguments, "--json"]
         environment = {**program_environment(arguments[0]), **(variables or {}), "HELIOTROPE_NOTICES": "json"}
@@ -67,6 +69,8 @@ class Process:
         self._saves = arguments[0] in _COMMANDS_THAT_SAVE
         self._last_lines: deque[str] = deque(maxlen=_KEPT_LINES)
         self._output = ""
+        self._on_record = on_record
+        self._records: deque[Mapping[str, Any]] = deque()
         self._changed = threading.Event()
         self._ended = threading.Event()
         # Settings may hold secrets, so they stay out of the command line.
@@ -98,10 +102,17 @@ class Process:
         """Wait for the exit. An exception, such as KeyboardInterrupt, first stops the program."""
         try:
             while not (self._changed if until_hosting else self._ended).wait(_POLL_S):
-                pass
+                self._pass_records()
+            self._pass_records()
         except BaseException:
             self.stop()
             raise
+
+    def _pass_records(self) -> None:
+        while self._on_record is not None and self._records:
+            self.progress.finish()
+            if self._on_record(self._records.popleft()):
+                self._close_stdin()
 
     def stop(self) -> None:
         """Stop the program and wait for it. A KeyboardInterrupt kills it, and its children then exit."""
@@ -184,7 +195,9 @@ class Process:
         with contextlib.suppress(ValueError):
             message = json.loads(line)
         match message:
-            case {"progress": {"fraction": fraction, "text": text}}:
+            case {"progress": {"fraction": fraction, "text": text} as report}:
+                if self._on_record is not None and "record" in report:
+                    self._records.append(report)
                 self.progress.show(fraction, text)
                 return
             case {"hosting": hosting}:

@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import PathName, option_words
+from heliotrope.program.callbacks import log_of
 from heliotrope.program.models import config_of, library
 from heliotrope.program.prediction import predictions_of
 from heliotrope.program.process import Process, run
-from heliotrope.program.progress import Progress
 
 Format = Literal["transformers", "peft", "gguf", "onnx"]
 
-_ADAPTER_CONFIG = "adapter_config.json"
 # What to do in place of the members of a Trainer or a model.
 _INSTEAD = {
     "generate": "Call result.model.generate.",
@@ -63,35 +62,8 @@ class Result(os.PathLike[str]):
     def save_model(self, output_dir: PathName | None = None, *, merge: bool = False) -> Path:
         """Copy only model files: for LoRA, the adapter, unless `merge`."""
         out = Path(self._given("output_dir", output_dir, "save_model('my-model')")).expanduser()
-        if out.resolve() == self.folder.resolve():
-            return self.folder
-        has_adapter = (self.folder / "adapter" / _ADAPTER_CONFIG).exists()
-        reason = self._why_merged(out) if has_adapter and not merge else None
-        if has_adapter and not merge and reason is None:
-            out = self.export("peft", out)
-            base = _json_of(out / _ADAPTER_CONFIG)["base_model_name_or_path"]
-            Progress().say(
-                f"{out} has the LoRA adapter for {base}. For whole weights: save_model(merge=True)"
-            )
-            return out
-        out = self.export("transformers", out)
-        Progress().say(
-            f"{out} has the whole model{f', not the adapter, because {reason}' if reason else ''}."
-        )
-        return out
-
-    def _why_merged(self, out: Path) -> str | None:
-        """Why the adapter in `out` would not load as the trained model."""
-        adapter, config = _json_of(self.folder / "adapter" / _ADAPTER_CONFIG), config_of(self.folder)
-        if (self._record().get("adapterMerge") or {}).get("into") == "dequantized":
-            return "the adapter suits only the rounded base that it was trained on"
-        if _json_of(self.folder / "preparation.json").get("kind") == "classifier":
-            return "it is a classifier"
-        if adapter.get("trainable_token_indices"):
-            base = config_of(adapter["base_model_name_or_path"])
-            if any(base.get(name) != config.get(name) for name in ("vocab_size", "eos_token_id")):
-                return "its tokens differ from the base's"
-        return "the folder already held a whole model" if (out / "config.json").exists() else None
+        options = {"format": "transformers" if merge else "peft", "save_model": out}
+        return Path(run(["export", str(self.folder), *option_words(options)])["out"])
 
     @functools.cached_property
     def model(self) -> Any:
@@ -144,19 +116,8 @@ class Result(os.PathLike[str]):
         file = self.folder / "metrics.jsonl"
         history: dict[tuple[str | None, int], dict[str, Any]] = {}
         for event in map(json.loads, file.read_bytes().splitlines() if file.exists() else ()):
-            if event["kind"] == "evaluation":
-                history[None, event["runStep"]] = {"eval_loss": event["loss"], "step": event["runStep"]}
-            elif event["kind"] == "progress" and (each := event["progress"]).get("loss") is not None:
-                names = {
-                    "loss": "loss",
-                    "grad_norm": "gradNorm",
-                    "learning_rate": "learningRate",
-                    "step": "step",
-                }
-                if each["step"]:
-                    history[event["island"], each["step"]] = {
-                        name: each.get(key) for name, key in names.items()
-                    }
+            if log := log_of(event):
+                history[event.get("island"), log["step"]] = log
         return SimpleNamespace(global_step=self.global_step, log_history=list(history.values()))
 
     def _record(self) -> Mapping[str, Any]:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from heliotrope.program.arguments import Options, PathName, Settings, call_of, runs_folder
+from heliotrope.program.callbacks import Callbacks
 from heliotrope.program.keywords import translate
 from heliotrope.program.process import Process
 from heliotrope.program.result import Result, finished, resume_hint
@@ -42,7 +43,11 @@ def train(
         "engine": engine,
     }
     call = call_of(["train"], settings, given.keys, folder, {**given.flags, **named}, options)
-    process = Process(call.arguments, call.settings)
+    callbacks = Callbacks(given.callbacks, keys.get("args")) if given.callbacks else None
+    if callbacks:
+        callbacks.call("on_init_end")
+        callbacks.call("on_train_begin")
+    process = Process(call.arguments, call.settings, on_record=callbacks.take if callbacks else None)
     try:
         process.wait()
     except KeyboardInterrupt as interrupt:
@@ -51,7 +56,11 @@ def train(
                 interrupt.add_note(resume_hint("train", _folder_of(summary, folder)))
         raise
     summary = process.result()
-    result = finished(Result(_folder_of(summary, folder), summary), "train")
+    result = Result(_folder_of(summary, folder), summary)
+    if not (callbacks and callbacks.has_stopped and summary["status"] == "interrupted"):
+        finished(result, "train")
+    if callbacks:
+        callbacks.call("on_train_end")
     result._defaults = given.outputs
     if "output_dir" in given.outputs:
         result.save_model()

@@ -42,7 +42,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   status: 'verbose',
   admit: 'refuse key',
   sample: 'prompt chat tokens device',
-  export: 'format out push public',
+  export: 'format out push public saveModel',
   simulate: 'out seed speed',
   plan: `islands device devices tokensPerS up down latency hostLink hostSpeed tokens loss deadline for carbon powerPrice
     rent hours lora quantization context`,

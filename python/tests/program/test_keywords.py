@@ -214,7 +214,7 @@ const { resolveRunFile } = await import(process.argv[1] + '/config/run-file.ts')
 const { withOverrides } = await import(process.argv[1] + '/config/overrides.ts');
 console.log(JSON.stringify(JSON.parse(process.argv[2]).map((keys) => {
   const entries = Object.entries(keys).map(([key, value]) => ({ flag: key, key, value }));
-  return resolveRunFile(JSON.stringify(withOverrides(undefined, entries)), 'run.yaml', '.');
+  return resolveRunFile(JSON.stringify(withOverrides(undefined, {}, entries)), 'run.yaml', '.');
 })));"""
     keys = [keys_of(data="a", lr_scheduler_type=a, warmup_steps=b, max_steps=c) for a, b, c in cases]
     node = [*HELIOTROPE[:2], "--input-type=module", "-e", script, (ROOT / "src").as_uri(), json.dumps(keys)]
@@ -300,7 +300,7 @@ def test_the_program_accepts_the_keys_of_every_listed_value() -> None:
 const { withOverrides } = await import(process.argv[1]);
 for (const keys of JSON.parse(process.argv[2])) {
   const entries = Object.entries({ model: 'a/b', data: 'a.txt', ...keys });
-  withOverrides(undefined, entries.map(([key, value]) => ({ flag: key, key, value })));
+  withOverrides(undefined, {}, entries.map(([key, value]) => ({ flag: key, key, value })));
 }"""
     module = (ROOT / "src/config/overrides.ts").as_uri()
     subprocess.check_call([*HELIOTROPE[:2], "--input-type=module", "-e", script, module, json.dumps(listed)])

@@ -27,7 +27,7 @@ export interface Undecided {
 }
 
 const change = (name: string, from: number, to: number): string =>
-  `${name} (${from.toPrecision(3)} → ${to.toPrecision(3)})`;
+  `${name} (${from.toPrecision(3)} → ${Number.isFinite(to) ? to.toPrecision(3) : 'no finite loss'})`;
 
 export function undecidedText(job: Job, undecided: Undecided): string | undefined {
   const { risen, others, ruined, overflowed, onHost, outsized, omitted } = undecided;

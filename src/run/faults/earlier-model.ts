@@ -75,7 +75,8 @@ export async function reportUndecided(
     ...{ highest: highest.loss, highestStep: highest.runStep, last: last.loss },
   }));
   const sitesWarning = undecidedText(prepared.job, {
-    ...{ isOwnData, isOverfit, earlierStep, onHost: lower && { lowest: lower.loss, last: measured!.loss } },
+    ...{ isOwnData, isOverfit, earlierStep },
+    onHost: lower && { lowest: lower.loss, last: measured?.loss ?? Number.POSITIVE_INFINITY },
     omitted: isOwnData && state.divergence?.diverged === undefined ? later.map(({ name }) => name) : [],
     risen: lossByIsland.filter((_, i) => hasRisen(votes[i]!.score)),
     others: lossByIsland.filter((_, i) => !hasRisen(votes[i]!.score)),

@@ -27,7 +27,8 @@ export async function deliver(
   const measure = async ({ parameters }: KeptModel) => {
     if (heldOut === undefined) throw new Error('the host has no validation data');
     const { loss } = evaluate(weightsOf(parameters), heldOut);
-    if (!Number.isFinite(loss)) throw new Error('the model has no finite output');
+    // A real host computes in float32.
+    if (!Number.isFinite(Math.fround(loss))) throw new Error('the model has no finite output');
     return { loss };
   };
   const run = { settings, state };

@@ -5,7 +5,7 @@ import { seeds } from '../../soak.ts';
 import type { Volunteer } from './fleets.ts';
 import { evaluate } from './network.ts';
 import { soundRun } from './outcomes.ts';
-import { STEPS } from './run-files.ts';
+import { INNER_STEPS, STEPS } from './run-files.ts';
 import {
   between,
   dataOf,
@@ -173,6 +173,19 @@ it.each([FEDERATION, FEDERATED_LOOPS])('does not stop early because an easier si
   ];
   const { state } = await run({ ...file, keys: { stop: { patience: 3 } } }, sites);
   expect(runStepOf(state)).toBe(STEPS);
+});
+
+it('warns if the host finds no finite loss in the last model, which checkpoints.keepBest: false delivers', async () => {
+  const volunteers = [sound('ada', between(0, 20)), sound('ben', { heldOut: undefined, ...between(20) })];
+  const { isEarlier, warning } = await run({ ...PRIVATE, keys: { checkpoints: { keepBest: false } } }, volunteers, {
+    onSecond(each) {
+      if (runStepOf(each.state) >= STEPS - INNER_STEPS) each.outerRate = 1e30;
+    },
+  });
+  expect([isEarlier, warning]).toEqual([
+    false,
+    expect.stringMatching(/the host \(\S+ → no finite loss\).*earlier-model/),
+  ]);
 });
 
 it("says so if a reference set that lacks a late site's data keeps that site out of the result", async () => {

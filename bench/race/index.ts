@@ -37,6 +37,7 @@ const RELEASE = '0.5.0';
 const DEFAULT_REPEATS = 3;
 const PRETRAINING = { task: pretraining, lossExponent: 0.15 };
 const HELD_OUT = { task: heldOutPretraining, lossExponent: 0.055 };
+const LONG_LORA = { task: longLora, lossExponent: 0.2 };
 /** What a user gains by a second machine, at the loss of the first alone. */
 const SECOND_HOME = { peer: 'one-island', kind: 'speedup', target: 1.5, lossTolerance: 0 } as const;
 /** The README's run file has no length to change, so its two sections compare only that run. */
@@ -49,7 +50,8 @@ const SECTIONS: readonly Section[] = [
   { id: 'speedup-lora', task: lora, peer: 'peft', kind: 'speedup', lossTolerance: 0.01, lossExponent: 0.2 },
   { id: 'second-home', ...SECOND_HOME, ...HELD_OUT },
   { id: 'second-home-pytorch', ...SECOND_HOME, ...HELD_OUT, peer: 'single' },
-  { id: 'second-home-lora', ...SECOND_HOME, task: longLora },
+  { id: 'second-home-lora', ...SECOND_HOME, ...LONG_LORA },
+  { id: 'second-home-peft', ...SECOND_HOME, ...LONG_LORA, peer: 'peft' },
   { id: 'readme-no-prefix', task: noPrefix, peer: 'trl', kind: 'time', lossTolerance: 0 },
 ];
 

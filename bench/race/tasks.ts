@@ -172,21 +172,35 @@ async function fineTune({ python, checkout, short }: Context, task: FineTune): P
 /** SmolLM2-135M with LoRA on two homes, for one epoch of WordNet's prompts and completions. */
 export const lora = (context: Context): Promise<Task> => definitions(context, 'lora', 500);
 
-/** The same on all records but those on which the peers are tuned. */
-export const longLora = async (context: Context): Promise<Task> => ({
-  ...(await definitions(context, 'long-lora', 3_488, LONG_EPOCHS)),
-  isLong: true,
-});
-const LONG_EPOCHS = 2;
+const EXAMPLES_PER_PROMPT = 6;
 
-function definitions(context: Context, id: string, records: number, epochs = 1): Promise<Task> {
+/** The same on all records but those on which the peers are tuned. Few-shot prompts make one epoch last ten minutes. */
+export async function longLora(context: Context): Promise<Task> {
+  const records = 3_488;
+  const solved = linesOf(dataFile('wordnet/train.jsonl'))
+    .slice(0, records)
+    .map((line) => JSON.parse(line) as Definition)
+    .map(({ prompt, completion }) => `${prompt}${completion}\n`);
+  const withExamples = (line: string, index: number): string => {
+    const { prompt, completion } = JSON.parse(line) as Definition;
+    const examples = Array.from({ length: EXAMPLES_PER_PROMPT }, (_, i) => solved[(index + 1 + i) % records]);
+    return JSON.stringify({ prompt: examples.join('') + prompt, completion });
+  };
+  return { ...(await definitions(context, 'long-lora', records, (lines) => lines.map(withExamples))), isLong: true };
+}
+
+function definitions(
+  context: Context,
+  id: string,
+  records: number,
+  toRecords: FineTune['toRecords'] = (lines) => lines,
+): Promise<Task> {
   const [base, dataName] = ['HuggingFaceTB/SmolLM2-135M', 'definitions.jsonl'];
   return fineTune(context, {
-    ...{ id, base, dataName, hasHomes: true, scoredRecords: 512 },
+    ...{ id, base, dataName, hasHomes: true, scoredRecords: 512, toRecords },
     runFile: (share, islands = HOMES) =>
-      JSON.stringify({ model: base, data: dataName, islands, stop: { epochs: share * epochs } }),
-    records: linesOf(dataFile('wordnet/train.jsonl')).slice(0, context.short ? 36 : records),
-    toRecords: (lines) => lines,
+      JSON.stringify({ model: base, data: dataName, islands, stop: { epochs: share } }),
+    records: toRecords(linesOf(dataFile('wordnet/train.jsonl')).slice(0, context.short ? 36 : records)),
   });
 }
 

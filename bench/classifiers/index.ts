@@ -11,7 +11,7 @@ import { install } from '../federated/frameworks.ts';
 import { type Member, type Run, runOurs } from './ours.ts';
 import { accuraciesOf, kept, python, type Task, taskOf, WORKSPACE } from './workspace.ts';
 
-const TRAINER_RATES = { reuters: [1e-4, 2e-4, 4e-4], fashion: [1e-4, 3e-4, 1e-3] } as const;
+const TRAINER_RATES = { reuters: [1e-4, 2e-4, 4e-4, 8e-4], fashion: [1e-4, 3e-4, 1e-3] } as const;
 const FLOWER_RATES = [1e-4, 3e-4];
 /** Flower sends all weights in float32, so these rounds already cost many times our traffic. */
 const FLOWER_ROUNDS = 30;

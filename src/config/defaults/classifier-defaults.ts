@@ -11,6 +11,13 @@ const BATCH = 16;
 export const classifierDefaults = (file: RunFile): Choices =>
   trainsClassifier(file) ? [because('suits a pretrained classifier', '', { batch: BATCH })] : [];
 
+/**
+ * The shortest round of a classifier on one island, whose merges do not change the model. Merging all weights takes
+ * about as long as a step. A very short run still gets six merges, for its loss curve.
+ */
+export const minLoneRound = (file: RunFile): number =>
+  trainsClassifier(file) && file.islands === 1 ? Math.min(10, Math.floor(file.stop.steps / 6)) : 0;
+
 /** Peak learning rates, by what is trained. */
 const RATES = {
   head: { adamw: 0.003, muon: 0.003, sgd: 0.05 },

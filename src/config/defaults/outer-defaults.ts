@@ -9,6 +9,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import type { RunFile } from '../../protocol/run-file/run-file.ts';
 import { because, type Choice, type Choices } from './choice.ts';
+import { minLoneRound } from './classifier-defaults.ts';
 import type { Facts } from './facts.ts';
 import { elasticFineTuneOf, isFineTune } from './fine-tune-defaults.ts';
 import { coarseCodecIn, type Obstacle, ownSetting, roundFeatures, STEP_KEYS } from './round-features.ts';
@@ -50,7 +51,9 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const byLength = presetFor().innerSteps;
   const mayShorten = isAuto && isPlainRounds({ ...presetFor(), ...given } as OuterSettings);
   const pace = mayShorten ? fineTunePace(file, byLength, facts) : undefined;
-  const paced = Math.min(byLength, pace ? Math.max(pace.interval, Math.ceil(pace.epoch)) : Infinity);
+  const paced = pace
+    ? Math.min(Math.max(byLength, minLoneRound(file)), Math.max(pace.interval, Math.ceil(pace.epoch)))
+    : byLength;
   const fitted = mayShorten ? roundForIntervals(file, paced) : undefined;
   const usualSteps = fitted ?? paced;
   const { innerSteps = usualSteps } = given;
@@ -76,6 +79,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
         ]
       : []),
     usualSteps < byLength && outer('one epoch, as only merged models are validated', { innerSteps: usualSteps }),
+    paced > byLength && outer('a single island gains nothing from more merges', { innerSteps: paced }),
     fitted !== undefined && outer('a divisor of everySteps', { innerSteps: fitted }),
     outer('averaging the last merges helps only endless runs, and long ones with 2-bit updates', {
       tailAverage: tailAverageOf(stop.steps, rounds, twoBits),

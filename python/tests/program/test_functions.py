@@ -200,7 +200,7 @@ def test_an_image_column_trains_and_resumes(checkpoints: Path, monkeypatch: pyte
 
     files = sorted((checkpoints / "photos").glob("*/*.png"))
     names = [file.parent.name for file in files]
-    features = Features(image=Image(), label=ClassLabel(names=["blue", "green", "red"]))
+    features = Features(image=Image(), label=ClassLabel(names=["red", "blue", "green"]))
     photos = Dataset.from_dict({"image": [file.read_bytes() for file in files], "label": names}, features)
     keys = {"model": checkpoints / "vit", "data": photos, "eval_dataset": photos.select(range(0, 72, 6))}
     keys |= {"max_steps": 150, "outer": {"innerSteps": 5}, "lr": 0.005}

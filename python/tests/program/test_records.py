@@ -109,15 +109,12 @@ def test_lists_of_class_labels_keep_their_names(tmp_path: Path) -> None:
     assert [row["labels"] for row in rows_in(stored(tmp_path, dataset))] == [["fear", "joy"], [], None]
 
 
-def test_numbered_classes_are_no_quantity_and_another_order_is_announced(tmp_path: Path) -> None:
-    def settings_for(names: list[str]) -> Any:
-        features = datasets.Features(label=datasets.ClassLabel(names=names))
-        keys = {"model": "a/b", "data": datasets.Dataset.from_dict({"label": [0, 1]}, features)}
-        return call_of(["train"], None, keys, tmp_path).settings[1:]
-
-    assert settings_for([str(i) for i in range(12)]) == [{"model.task": "classification"}]
-    with pytest.warns(UserWarning, match="sorted order"):
-        assert settings_for(["World", "Sports"]) == []
+def test_the_order_of_class_labels_is_passed_on(tmp_path: Path) -> None:
+    label = datasets.ClassLabel(names=["World", "Sports"])
+    features = datasets.Features(label=label, tags=datasets.List(label))
+    dataset = datasets.Dataset.from_dict({"label": [0, 1], "tags": [[1], []]}, features)
+    settings = call_of(["train"], None, {"model": "a/b", "data": dataset}, tmp_path).settings
+    assert settings[1:] == [{"data.classes": {"label": ["World", "Sports"], "tags": ["World", "Sports"]}}]
 
 
 def test_labeled_data_beyond_the_limit_of_json_become_csv(

@@ -6,7 +6,6 @@ import datetime
 import math
 import os
 import re
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,8 +26,6 @@ Options = Mapping[str, OptionValue | Sequence[OptionValue]]
 # With these, a command would not print the result that the functions return.
 UNSUPPORTED_OPTIONS = ("dry-run", "follow", "help", "jsonl", "log")
 _HOME_PREFIXES = ("~/", f"~{os.sep}")
-# The program takes a target with more different numbers for a quantity.
-_MAX_NUMBERED_CLASSES = 10
 
 
 @dataclass(frozen=True)
@@ -69,13 +66,8 @@ def call_of(
     has_model = bool(file) or "model" in given or "model.base" in given
     converter = _Converter(runs, is_table=target is not None, has_model=has_model)
     converted = [converter.section(each, "") for each in layers]
-    labels = converter.classes.get(
-        str(target[0] if isinstance(target, list) and target else target or "label")
-    )
-    if labels is not None and given.get("model.task") is None:
-        converted += _class_settings(
-            labels, is_classifier=has_model or target is not None, has_file=bool(file)
-        )
+    if converter.classes and (has_model or target is not None) and "data.classes" not in given:
+        converted.append({"data.classes": converter.classes})
     return Call([*command, *file, f"--runs={runs}", *words], converted)
 
 
@@ -93,19 +85,6 @@ def leaves_of(section: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
 def _holds_data(value: Any, key: str) -> bool:
     """Only `data` itself can be a section."""
     return (isinstance(value, Mapping) and key != "data") or data.is_splits(value) or data.is_records(value)
-
-
-def _class_settings(labels: Sequence[str], *, is_classifier: bool, has_file: bool) -> list[dict[str, Any]]:
-    """What follows from a target that is a ClassLabel with these names."""
-    are_numbers = all(name.isdecimal() for name in labels)
-    if is_classifier and list(labels) != sorted(labels, key=int if are_numbers else str.lower):
-        warnings.warn(
-            "A classifier numbers its labels in sorted order, which is not that of the ClassLabel. "
-            "Compare predictions by name, or through the model's config.id2label.",
-            stacklevel=1,
-        )
-    is_ambiguous = is_classifier and are_numbers and len(labels) > _MAX_NUMBERED_CLASSES
-    return [{"model.task": "classification"}] if is_ambiguous and not has_file else []
 
 
 def option_words(options: Options) -> list[str]:
@@ -132,7 +111,7 @@ class _Converter:
     runs: Path
     is_table: bool
     has_model: bool
-    # The names of each ClassLabel column that has been stored.
+    # The names of each ClassLabel column of the training data.
     classes: dict[str, list[str]] = field(default_factory=dict)
 
     def section(self, section: Mapping[str, Any], prefix: str) -> dict[str, Any]:
@@ -183,7 +162,8 @@ class _Converter:
         )
 
     def stored(self, records: Any, key: str) -> str:
-        self.classes.update(class_names(records))
+        if key in ("data", "data.paths", "data.table"):
+            self.classes.update(class_names(records))
         file = data.store(records, key, self.runs, is_table=self.is_table or key == "data.table")
         if not self.has_model and (file.parent / data.IMAGE_FOLDER).exists():
             raise HelioError(

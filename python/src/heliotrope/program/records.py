@@ -64,9 +64,10 @@ def records_of(data: Any, key: str, column: str = "text") -> Records:
 
 
 def class_names(data: Any) -> dict[str, list[str]]:
-    """The names of each ClassLabel column, in the order of their indices."""
+    """The names of each column with a ClassLabel or a list of them, in the order of their indices."""
     features = data.features if is_from(data, "datasets") and hasattr(data, "column_names") else None
-    return {name: each.names for name, each in (features or {}).items() if _kind(each) == "ClassLabel"}
+    items = {name: getattr(each, "feature", each) for name, each in (features or {}).items()}
+    return {name: each.names for name, each in items.items() if _kind(each) == "ClassLabel"}
 
 
 def _kind(value: object) -> str:

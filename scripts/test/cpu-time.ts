@@ -1,21 +1,24 @@
 /**
  * Measures the CPU time of test files, with that of the processes that they start. It reads /proc, so it needs Linux.
  *
- * A file's time has three parts, which arrive as lines `FILE<tab>SECONDS` in the log that TEST_CPU_LOG names:
+ * A file's time has two parts, which arrive as lines `FILE<tab>SECONDS` in the log that TEST_CPU_LOG names:
  * - The growth of its worker's process tree while it runs, warm command processes included. test/setup.ts and
  *   python/tests/conftest.py log it.
- * - Its forks of the Python fork server, which python/tests/forks/server.py logs.
- * - Its processes that have lost their parent, and have thereby left that tree. `CpuMeter` samples them.
- * Processes inherit their file's name in TEST_FILE. The rest of a run's time is shared: checks, builds, the test runners,
- * and the imports of pytest and the fork server.
+ * - Its forks of the Python fork server, which python/tests/forks/server.py logs. TEST_FILE tells it the file.
+ *
+ * The rest of a run's time is shared: checks, builds, the test runners, the imports of pytest and the fork server, and
+ * processes that have lost their parent. The kernel adds the time of such orphans to no process of the run, so
+ * `CpuMeter` samples them.
  */
-import { appendFileSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
 /** USER_HZ of proc(5). */
 const TICKS_PER_SECOND = 100;
-const SAMPLE_INTERVAL_MS = 250;
+const SAMPLE_INTERVAL_MS = 500;
+/** Begins a line of the log that names an orphan instead of a file. */
+const ORPHAN = 'orphan ';
 
 interface Process {
   readonly pid: number;
@@ -66,17 +69,32 @@ export function chargeTo(file: string): () => void {
   return () => appendFileSync(log, `${file}\t${Math.max(0, treeSeconds(process.pid) - before)}\n`);
 }
 
+/** For a process that exits as soon as it loses its parent, too soon for a sample. */
+export function logOrphan(): void {
+  const log = process.env.TEST_CPU_LOG;
+  if (log === undefined || !existsSync(log)) return;
+  const all = readProcesses();
+  const { key } = all.find(({ pid }) => pid === process.pid)!;
+  appendFileSync(log, `${ORPHAN}${key}\t${treeSeconds(process.pid, all)}\n`);
+}
+
 export interface CpuTimes {
   readonly byFile: ReadonlyMap<string, number>;
   readonly sharedSeconds: number;
 }
 
-/** Measures this process, and the processes that it starts from now on. */
+/** The meter's own sampling is no part of a run. */
+const descendantSeconds = (): number => {
+  const { user, system } = process.cpuUsage();
+  return treeSeconds(process.pid) - (user + system) / 1e6;
+};
+
+/** Measures the processes that this one starts from now on. */
 export class CpuMeter {
   readonly #log = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-cpu-')), 'log');
-  readonly #before = treeSeconds(process.pid);
+  readonly #before = descendantSeconds();
   /** The last sample of each process tree that has lost its parent. */
-  readonly #orphans = new Map<string, { readonly file: string; readonly seconds: number }>();
+  readonly #orphans = new Map<string, number>();
   readonly #timer = setInterval(() => this.#sample(), SAMPLE_INTERVAL_MS).unref();
 
   constructor() {
@@ -92,10 +110,8 @@ export class CpuMeter {
       ancestors.push(...all.flatMap((each) => (each.pid === ancestor ? each.parent : [])));
     for (const { pid, parent, key } of all) {
       if (pid === process.pid || !ancestors.includes(parent)) continue;
-      const variables = readProc(pid, 'environ').split('\0');
-      if (!variables.includes(`TEST_CPU_LOG=${this.#log}`)) continue;
-      const file = variables.find((each) => each.startsWith('TEST_FILE='))?.slice('TEST_FILE='.length) ?? '';
-      this.#orphans.set(key, { file, seconds: treeSeconds(pid, all) });
+      const isOurs = readProc(pid, 'environ').split('\0').includes(`TEST_CPU_LOG=${this.#log}`);
+      if (isOurs) this.#orphans.set(ORPHAN + key, treeSeconds(pid, all));
     }
   }
 
@@ -103,16 +119,14 @@ export class CpuMeter {
     clearInterval(this.#timer);
     this.#sample();
     delete process.env.TEST_CPU_LOG;
-    const logged = readFileSync(this.#log, 'utf8')
-      .split('\n')
-      .map((line) => line.split('\t'))
-      .map(([file = '', seconds]) => ({ file, seconds: Number(seconds) }));
+    const lines = readFileSync(this.#log, 'utf8').split('\n').slice(0, -1);
     rmSync(path.dirname(this.#log), { recursive: true });
-    const orphans = [...this.#orphans.values()];
     const byFile = new Map<string, number>();
-    for (const { file, seconds } of [...logged, ...orphans])
-      if (file !== '') byFile.set(file, (byFile.get(file) ?? 0) + seconds);
-    const total = treeSeconds(process.pid) - this.#before + sum(orphans.map(({ seconds }) => seconds));
+    for (const [name = '', seconds] of lines.map((line) => line.split('\t'))) {
+      if (name.startsWith(ORPHAN)) this.#orphans.set(name, Number(seconds));
+      else byFile.set(name, (byFile.get(name) ?? 0) + Number(seconds));
+    }
+    const total = descendantSeconds() - this.#before + sum(this.#orphans.values());
     return { byFile, sharedSeconds: total - sum(byFile.values()) };
   }
 }

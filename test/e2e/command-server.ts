@@ -8,6 +8,7 @@ import '../reused-threads.ts';
 import { copyFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { logOrphan } from '../../scripts/test/cpu-time.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { secretFile } from '../../src/run-folder/run-secrets.ts';
 import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
@@ -83,7 +84,10 @@ const MAX_KEPT_BYTES = 500e6;
 
 // The host and each island of a run add signal listeners.
 process.setMaxListeners(0);
-process.on('disconnect', () => process.exit());
+process.on('disconnect', () => {
+  logOrphan();
+  process.exit();
+});
 process.on('message', async (request: CommandRequest) => {
   if ('signal' in request) return void process.emit(request.signal, request.signal);
   if ('isReusable' in request) return void process.send!(isQuiet() && process.memoryUsage.rss() < MAX_KEPT_BYTES);

@@ -7,7 +7,7 @@ import { countsOf } from '../config/checks/memory-checks.ts';
 import { isClassifierRun } from '../config/classifier-job.ts';
 import { usesIslandPerDevice } from '../config/draft.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
-import { type LoadedRun, loadRun, type ReadRun, type RunFileSource, reread, storedJobOf } from '../config/run-file.ts';
+import { type LoadedRun, loadRun, type ReadRun, type RunFileSource, storedJobOf } from '../config/run-file.ts';
 import { countLocalDevices } from '../engine-choice/local-devices.ts';
 import { requireLocalMemory } from '../engine-choice/local-islands.ts';
 import type { EngineOptions } from '../engine-choice/options.ts';
@@ -58,12 +58,6 @@ export function loadTrainable(file: string | undefined, options: LocalTraining, 
   const run = loadRun(runFile);
   requireBuiltInModel(run);
   return run;
-}
-
-/** Like {@link loadTrainable}, but returns the path of the run file. */
-export function requireTrainable(file: string | undefined, options: LocalTraining, runs: string): string {
-  const run = loadTrainable(file, options, runs);
-  return typeof run === 'string' ? run : run.file;
 }
 
 /** @throws HelioError HELIO-1006 for a federated query or an external PyTorch model */
@@ -132,13 +126,12 @@ type EngineContext = Omit<OperationContext, 'runs'> & { readonly signal: AbortSi
  * @throws HelioError HELIO-2003 if the run cannot fit in this machine's memory
  */
 export async function engineArgumentsFor(
-  runFile: RunFileSource | ReadRun,
+  runFile: RunFileSource,
   options: LocalTraining,
   context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
   const { dryRun, homes, torch = 0 } = options;
-  const isSource = typeof runFile === 'string' || 'written' in runFile;
-  const run = isSource ? loadRun(runFile as RunFileSource, options.islands) : reread(runFile, options.islands);
+  const run = loadRun(runFile, options.islands);
   // Count one island for a dry run or simulated homes, and skip Python islands, which check their own memory.
   const islands = dryRun === true || homes !== undefined ? 1 : run.job.islands - torch;
   await requireLocalMemory(run, islands, options, context.environment);

@@ -189,13 +189,6 @@ export const resolveAgain = (run: LoadedRun, islands: number | undefined): Loade
   job: resolveWritten(run.written, run.folder, islands),
 });
 
-/** Like {@link resolveAgain}, for a job without its file. */
-export function reread({ job, folder }: ReadRun, islands?: number): ReadRun {
-  const more = islands === undefined ? {} : { islands };
-  const written = { ...writtenOf(job), ...more };
-  return { folder, job: job.draft ? draftOf(job, written, baseFactsOf(job, folder)) : { ...job, ...more } };
-}
-
 /** Resolves model names, which marks Hub models as such. */
 function withNamedModels(file: RunFile, place: (named: string) => string): RunFile {
   const { base, weights } = file.model;

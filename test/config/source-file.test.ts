@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { OPERATIONS } from '../../src/api/operations.ts';
+import { train } from '../../src/cli/commands/train.ts';
 import { readHomes } from '../../src/config/homes-file.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { readSource } from '../../src/config/source-file.ts';
@@ -51,6 +52,18 @@ function countedRunFile(file: string, text: string): () => number {
   });
   return () => read.mock.calls.filter(([each]) => each === file).length;
 }
+
+it('train reads its run file once before it starts its processes', async () => {
+  const file = path.join(folder, 'trained.yaml');
+  const reads = countedRunFile(file, 'data: a.txt\n');
+  // The command's signal handlers would outlive the test.
+  const on = vi.spyOn(process, 'on').mockReturnThis();
+  onTestFinished(() => on.mockRestore());
+  // The search for Python is the last step before the processes start.
+  const context = { json: true, runs: path.join(folder, 'runs'), environment: { HELIOTROPE_PYTHON: 'missing' } };
+  await expect(train(file, { islands: 1, torch: 1 }, context)).rejects.toThrow(/missing does not have both PyTorch/);
+  expect(reads()).toBe(1);
+});
 
 it('serve reads its run file once, also to warn of keys without effect', async () => {
   const file = path.join(folder, 'served.yaml');

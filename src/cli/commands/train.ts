@@ -1,17 +1,16 @@
-import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import {
   checkLocalTraining,
   engineArgumentsFor,
   type LocalTraining,
+  loadTrainable,
   localIslandsOf,
-  requireTrainable,
   reselectFor,
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
-import { readRunFile } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import { withoutRepeats } from '../../engine-choice/select-engine.ts';
 import type { LocalRun } from '../../launch/local/local-run.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -143,9 +142,9 @@ export async function train(
     );
   if (given !== undefined) refuseRunAsFile(given, context.runs, 'train');
   const file = await runFileOf(given, withRunAsModel(options, context.runs));
-  const runFile = requireTrainable(file, options, context.runs);
+  const runFile = loadTrainable(file, options, context.runs);
   checkHardwareOptions(options);
-  if (options.on === 'market') return trainOnMarket(file, options, context);
+  if (options.on === 'market') return trainOnMarket(runFile, options, context);
   if (options.budget !== undefined)
     throw new HelioError(
       'HELIO-1006',
@@ -154,7 +153,7 @@ export async function train(
     );
   checkLocalTraining(runFile, options);
   if (options.dryRun === true) return dryRun(runFile, options, context);
-  return trainHere(file, given, options, context);
+  return trainHere(file, runFile, given, options, context);
 }
 
 /** The run file with the flags applied. Undefined for a run to resume. */
@@ -168,20 +167,21 @@ async function runFileOf(given: string | undefined, options: TrainOptions): Prom
 /** Trains on this machine, and prints the result. @param given the user's own run file, from which `file` was made */
 async function trainHere(
   file: string | undefined,
+  runFile: RunFileSource,
   given: string | undefined,
   options: TrainOptions,
   context: CommandContext,
 ): Promise<number> {
   const { json, runs, environment } = context;
   const base = given === undefined ? process.cwd() : path.dirname(path.resolve(given));
-  const hash = file !== undefined && existsSync(file) ? commandHash(file, base, options) : undefined;
+  const hash = file !== undefined && typeof runFile !== 'string' ? commandHash(runFile, base, options) : undefined;
   // A script may have a terminal too, and must not wait for an answer.
   const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
-  const offered = hash === undefined || ask === undefined ? undefined : await offerToResume(file!, hash, runs, ask);
+  const offered = hash === undefined || ask === undefined ? undefined : await offerToResume(runFile, hash, runs, ask);
   const resume = hash !== undefined && options.resumeSame === true ? requireInterrupted(hash, runs) : offered;
   const signal = stopSignalFor(options);
   const { summary, folder } = await (resume === undefined
-    ? trainLocally(file, options, context, signal, (made) => hash && storeCommandHash(made, hash))
+    ? trainLocally(file, options, { ...context, runFile }, signal, (made) => hash && storeCommandHash(made, hash))
     : trainLocally(undefined, { ...options, resume }, context, signal));
   if (summary === undefined) return leftPaused(folder);
   if (json) printJson({ ...summary, folder });
@@ -212,7 +212,7 @@ function checkHardwareOptions({ on, device = 'auto', engine, gpu, minGpuMemory }
 export async function trainLocally(
   file: string | undefined,
   options: TrainOptions,
-  context: CommandContext,
+  context: CommandContext & { readonly runFile?: RunFileSource },
   signal: AbortSignal,
   onFolder?: (folder: string) => void,
 ): Promise<LocalRun> {
@@ -239,10 +239,10 @@ export async function trainLocally(
   }
 }
 
-async function dryRun(file: string, options: TrainOptions, context: CommandContext): Promise<number> {
+async function dryRun(file: RunFileSource, options: TrainOptions, context: CommandContext): Promise<number> {
   const { environment } = context;
   const [signal, confirm] = [stopSignalFor(options), confirmation(options.yes)];
-  const run = readRunFile(file);
+  const run = loadRun(file);
   const islands = await localIslandsOf(run, options, environment);
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
   const selecting = { environment, notify: withoutRepeats(tell), confirm, signal };
@@ -259,7 +259,7 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   };
   const plan = await withStages(
     (_line, notice) => printNotice(notice),
-    (onStage) => planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage, onRecord }),
+    (onStage) => planRun(run, islands, { engineArguments, selectEngine, environment, signal, onStage, onRecord }),
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);

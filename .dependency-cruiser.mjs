@@ -1,7 +1,18 @@
 /** Which folder of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
 
 const BASE = ['util', 'formats', 'protocol', 'model-metrics'];
-const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'combinations', 'privacy', 'energy', 'meters', 'plan'];
+const LIBRARIES = [
+  ...BASE,
+  'data',
+  'ml',
+  'outer',
+  'model-layout',
+  'combinations',
+  'privacy',
+  'energy',
+  'meters',
+  'plan',
+];
 const CORE = [...LIBRARIES, 'net', 'data-loading', 'coordinator', 'island'];
 const SUPPORT = [...CORE, 'hub', 'api-schemas', 'accelerator', 'simulate', 'config', 'report', 'market'];
 const RUN_PARTS = [...SUPPORT, 'provider', 'rl', 'engine-choice', 'run-folder', 'listener'];
@@ -16,6 +27,7 @@ export const ALLOWED_IMPORTS = {
   data: ['util', 'formats'],
   ml: ['util', 'formats', 'data'],
   outer: ['util', 'protocol'],
+  'model-layout': ['util', 'protocol', 'ml', 'outer'],
   combinations: ['util', 'protocol', 'outer'],
   privacy: ['util', 'protocol'],
   energy: BASE,

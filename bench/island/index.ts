@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { quantizationOf } from '../../src/island/core/layout.ts';
+import { quantizationOf } from '../../src/model-layout/layout.ts';
 import { describeEngine } from '../../src/report/engine-text.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';

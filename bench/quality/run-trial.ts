@@ -1,10 +1,10 @@
-import { fragmentsOf, momentumFragmentsOf } from '../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { Schedule } from '../../src/ml/training/schedule.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
+import { fragmentsOf, momentumFragmentsOf } from '../../src/model-layout/layout.ts';
 import { unpack } from '../../src/outer/fragments/fragments.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';

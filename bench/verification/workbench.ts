@@ -3,7 +3,6 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
-import { trainingOf } from '../../src/island/core/layout.ts';
 import type { Assignment } from '../../src/island/core/trainer-interface.ts';
 import { recordingOf } from '../../src/island/features/verification/retained-steps.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
@@ -13,6 +12,7 @@ import { createEmbeddedEngine } from '../../src/island/trainer/embedded-engine.t
 import type { PyTorchChoice } from '../../src/ml/pytorch/engine-choice.ts';
 import type { Numerics, StepRecord } from '../../src/ml/training/step-record.ts';
 import type { TrainingEngine } from '../../src/ml/training/training-engine.ts';
+import { trainingOf } from '../../src/model-layout/layout.ts';
 import { pack } from '../../src/outer/fragments/fragments.ts';
 import { frozenFile, initialParameters } from '../../src/run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';

@@ -1,7 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from '../hub/model.ts';
-import { classifierOf } from '../island/core/layout.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
 import { openClassifier } from '../ml/models/classifier-files.ts';
@@ -12,6 +11,7 @@ import { isLanguage, type ModelConfig, readModelConfig } from '../ml/models/mode
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { withVocabulary } from '../ml/models/vocabulary.ts';
 import { openSafetensors } from '../ml/tensor/safetensors-file.ts';
+import { classifierOf } from '../model-layout/layout.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';

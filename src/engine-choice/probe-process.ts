@@ -1,7 +1,6 @@
 /** The child process of `probe.ts`: trains small models on one engine, sends the result, and exits. */
 
 import { resolveRunFile } from '../config/run-file.ts';
-import { modelOf, trainingOf } from '../island/core/layout.ts';
 import { flopPerStep } from '../island/core/step-flop.ts';
 import { createPyTorchEngine } from '../island/node/trainer/pytorch-engine.ts';
 import { flopPerTokenOf, type Speeds } from '../market/core/model/throughput.ts';
@@ -11,6 +10,7 @@ import { floatTensor } from '../ml/engine/session.ts';
 import { parametersOf } from '../ml/models/model.ts';
 import { countParameters, initializeParameters } from '../ml/tensor/parameters.ts';
 import { type StepResult, Trainer } from '../ml/training/trainer.ts';
+import { modelOf, trainingOf } from '../model-layout/layout.ts';
 import { HelioError } from '../util/errors.ts';
 import { randomBatch } from './benchmark.ts';
 import { compareSteps } from './compare-steps.ts';

@@ -5,7 +5,7 @@ import { parse, stringify } from 'yaml';
 import { z } from 'zod';
 import { ignoredKeyWarnings, KEY_RULES, type RunFacts } from '../../src/config/ignored-keys.ts';
 import { resolveRunFile, runFileSchema, writeRunFile } from '../../src/config/run-file.ts';
-import { learningRateSum, modelOf, trainingOf } from '../../src/island/core/layout.ts';
+import { learningRateSum, modelOf, trainingOf } from '../../src/model-layout/layout.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 
 const jobOf = (source: string) => resolveRunFile(source, 'run.yaml', path.resolve('examples'));

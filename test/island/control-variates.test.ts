@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import type { Batch } from '../../src/data/batches.ts';
-import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { ControlVariates } from '../../src/island/trainer/control-variates.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { MlpConfig } from '../../src/ml/models/mlp.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
+import { fragmentsOf } from '../../src/model-layout/layout.ts';
 import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';

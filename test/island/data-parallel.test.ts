@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
-import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
+import { fragmentsOf } from '../../src/model-layout/layout.ts';
 import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';

@@ -5,12 +5,12 @@ import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Preparation } from '../../src/data-loading/preparation.ts';
 import { received } from '../../src/island/core/fragment-clock.ts';
-import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/island/core/layout.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/model-layout/layout.ts';
 import { pack } from '../../src/outer/fragments/fragments.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 

@@ -5,11 +5,11 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { openJobCorpus } from '../../src/data-loading/job-data.ts';
 import { tokenizerOf } from '../../src/data-loading/preparation.ts';
-import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
+import { fragmentsOf, modelOf } from '../../src/model-layout/layout.ts';
 import { pack } from '../../src/outer/fragments/fragments.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 

@@ -1,6 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
 import { islandMemoryNeed } from '../../src/island/core/memory-need.ts';
 import type { CoordinatorConnection, Incoming, OwnerRules } from '../../src/island/core/platform.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
@@ -12,6 +11,7 @@ import { initializeParameters, type ParameterArrays } from '../../src/ml/tensor/
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { StepInterrupted } from '../../src/ml/training/step-interrupted.ts';
+import { fragmentsOf, modelOf } from '../../src/model-layout/layout.ts';
 import type { Content } from '../../src/protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../src/protocol/messages.ts';
 import type { RlPrompts, RlRollouts } from '../../src/protocol/rl.ts';

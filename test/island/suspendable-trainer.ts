@@ -1,13 +1,13 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { fragmentsOf, modelOf, momentumFragmentsOf } from '../../src/island/core/layout.ts';
 import { EngineHolder } from '../../src/island/node/suspension/engine-holder.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import type { EngineChoice } from '../../src/ml/pytorch/engine-choice.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf } from '../../src/model-layout/layout.ts';
 import { pack } from '../../src/outer/fragments/fragments.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 

@@ -2,12 +2,12 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { batchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsOfSet } from '../../src/data/examples.ts';
 import { streamOf } from '../../src/data/token-stream.ts';
-import { type DataSizes, modelOf, trainingOf } from '../../src/island/core/layout.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterSpec } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
+import { type DataSizes, modelOf, trainingOf } from '../../src/model-layout/layout.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 

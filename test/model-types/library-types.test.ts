@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { openModel } from '../../src/config/model-chain.ts';
-import { baseModelOf, jobModelOf } from '../../src/island/core/layout.ts';
 import { mergeAdapters, saveAdapter } from '../../src/ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, loraTargetsOf, modelForContext, parametersOf } from '../../src/ml/models/model.ts';
@@ -16,6 +15,7 @@ import library from '../../src/ml/models/transformers-types.json' with { type: '
 import { initializeParameters, type ParameterArrays, trainable } from '../../src/ml/tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { joinArrays, LazyArrays, sourceOf } from '../../src/ml/tensor/tensor-source.ts';
+import { baseModelOf, jobModelOf } from '../../src/model-layout/layout.ts';
 import { modelSchema } from '../../src/protocol/run-file/model.ts';
 import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
 import { HelioError } from '../../src/util/errors.ts';

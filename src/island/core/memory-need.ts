@@ -1,6 +1,7 @@
 import type { MemoryNeed } from '../../ml/engine/session.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
+import { type DataSizes, modelOf, quantizationOf } from '../../model-layout/layout.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { NF4_BYTES } from '../../plan/engine-memory.ts';
 import { coordinatorWeightBytes } from '../../plan/host-size.ts';
@@ -10,7 +11,6 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 import { DEFAULT_SPILL_MB } from '../../util/floats.ts';
-import { type DataSizes, modelOf, quantizationOf } from './layout.ts';
 
 /** Lower bounds on a run's memory use, from parameter counts alone. Activations and buffers are not included. */
 

@@ -10,6 +10,7 @@ import {
 } from '../../data/batches.ts';
 import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../../data/examples.ts';
 import { decodeTokens, type TokenStream } from '../../data/token-stream.ts';
+import type { DataSizes } from '../../model-layout/layout.ts';
 import type { StreamIndex } from '../../protocol/delivery.ts';
 import {
   BYTES_OF,
@@ -22,7 +23,6 @@ import {
 import type { Ranges } from '../../protocol/ranges.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { DataSizes } from '../core/layout.ts';
 import { type DataPlatform, DataPort } from './data-port.ts';
 import { ARRAYS, exampleRowsOf, invalidData, type Numbers } from './decode.ts';
 import { PieceLoader } from './piece-loader.ts';

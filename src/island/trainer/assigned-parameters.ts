@@ -2,11 +2,11 @@ import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays, LazyArrays, sourceWithin } from '../../ml/tensor/tensor-source.ts';
+import { momentumFragmentsOf, personalOf } from '../../model-layout/layout.ts';
 import { type Fragment, shapeOf, unpack } from '../../outer/fragments/fragments.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, isStored } from '../../util/floats.ts';
-import { momentumFragmentsOf, personalOf } from '../core/layout.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 
 export interface AssignedParameters {

@@ -5,6 +5,7 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Evaluation, StepResult, TrainerState } from '../../ml/training/trainer.ts';
 import { writeKeeping } from '../../ml/training/training-engine.ts';
+import { learningRateAt, learningRateSum } from '../../model-layout/layout.ts';
 import { reportOf } from '../../model-metrics/totals.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
@@ -19,7 +20,6 @@ import { type Floats, hold, isStored, loadFloats, release, type StoredFloats, ze
 import type { RangePosition } from '../core/assigned-work.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
-import { learningRateAt, learningRateSum } from '../core/layout.ts';
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';

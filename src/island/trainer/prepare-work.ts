@@ -3,6 +3,7 @@ import { countParameters, type ParameterArrays, trainable } from '../../ml/tenso
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
+import { type DataSizes, modelOf, trainingOf } from '../../model-layout/layout.ts';
 import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
 import { digest } from '../../protocol/hash.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
@@ -10,7 +11,6 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';
-import { type DataSizes, modelOf, trainingOf } from '../core/layout.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { recordingOf } from '../features/verification/retained-steps.ts';

@@ -4,12 +4,12 @@ import { DEFAULT_CACHE_BYTES, EmbeddedDecoder } from '../../ml/rl/embedded-decod
 import { type BatchDecoder, type GenerationProgress, sampleGroups } from '../../ml/rl/group-generator.ts';
 import { countParameters, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
+import { type DataSizes, modelOf, quantizationOf } from '../../model-layout/layout.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { RlPrompts } from '../../protocol/rl.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, release, retain } from '../../util/floats.ts';
 import { bytes } from '../../util/format.ts';
-import { type DataSizes, modelOf, quantizationOf } from '../core/layout.ts';
 import type { Assignment, GeneratedGroups, IslandTrainer } from '../core/trainer-interface.ts';
 import { openParameters, tensorsOf } from './assigned-parameters.ts';
 import { MEMORY_SHARE } from './embedded-engine.ts';

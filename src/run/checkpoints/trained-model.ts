@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
-import { classifierOf } from '../../island/core/layout.ts';
 import { openClassifier } from '../../ml/models/classifier-files.ts';
 import type { OpenedModel, SavedModel } from '../../ml/models/hugging-face.ts';
 import {
@@ -14,6 +13,7 @@ import {
   withContext,
 } from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
+import { classifierOf } from '../../model-layout/layout.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';

@@ -1,7 +1,7 @@
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import type { Document } from '../../data/text/corpus.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
-import type { DataSizes } from '../../island/core/layout.ts';
+import type { DataSizes } from '../../model-layout/layout.ts';
 import type { RecordSurvey } from './record-survey.ts';
 
 /** Number of loss targets in one epoch, and on average in one step of one island. */

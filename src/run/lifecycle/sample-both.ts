@@ -1,11 +1,11 @@
 import { mayUsePyTorch, pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
-import { quantizationOf } from '../../island/core/layout.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { weightBytes } from '../../ml/inference/generate.ts';
 import { isLanguage, type LanguageConfig, loraOf, parametersOf } from '../../ml/models/model.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
+import { quantizationOf } from '../../model-layout/layout.ts';
 import type { Summary } from '../../report/summary.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';

@@ -1,7 +1,7 @@
 /** On which form of a LoRA run's base its validations were measured. */
 
-import { MIN_QUANTIZED_PARAMETERS } from '../../island/core/layout.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
+import { MIN_QUANTIZED_PARAMETERS } from '../../model-layout/layout.ts';
 import { streamMetrics } from '../../run-folder/metrics-file.ts';
 import { ORIGINAL_BASE } from '../checkpoints/save-model.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';

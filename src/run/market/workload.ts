@@ -1,10 +1,10 @@
 import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../engine-choice/benchmark.ts';
-import { trainingOf } from '../../island/core/layout.ts';
 import { flopPerStep, forwardFlop, positionsPerStep, type Training } from '../../island/core/step-flop.ts';
 import { flopPerTokenOf, type Speeds, type Workload } from '../../market/core/model/throughput.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
+import { trainingOf } from '../../model-layout/layout.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

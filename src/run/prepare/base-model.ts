@@ -4,7 +4,6 @@ import { fetchModel, modelChain, openModel, requireSameBase, tokenizerFolderOf }
 import { baseTokenizer } from '../../config/run-tokenizer.ts';
 import { type Preparation, type Reading, readingOf, type TextPreparation } from '../../data-loading/preparation.ts';
 import { placeOfModel } from '../../hub/model.ts';
-import { jobModelOf } from '../../island/core/layout.ts';
 import {
   isLanguage,
   type LanguageConfig,
@@ -15,6 +14,7 @@ import {
 import { publishedForm } from '../../ml/models/published.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
+import { jobModelOf } from '../../model-layout/layout.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { ModelSettingError } from '../../util/setting-error.ts';

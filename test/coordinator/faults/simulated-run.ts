@@ -5,7 +5,7 @@ import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { stepsUntilDue } from '../../../src/coordinator/core/schedule/schedule.ts';
 import { isOver, type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { learningRateAt } from '../../../src/island/core/layout.ts';
+import { learningRateAt } from '../../../src/model-layout/layout.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { type Random, seededRandom } from '../../../src/util/random.ts';
 import { deliver } from './delivery.ts';

@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { quantizationOf } from '../../../src/island/core/layout.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
 import { int8HeadGradient, int8Linear } from '../../../src/ml/engine/int8.ts';
 import { floatsOf, floatTensor, intTensor, scalarTensor } from '../../../src/ml/engine/session.ts';
@@ -14,6 +13,7 @@ import { quantizeMatrix, rotate, rotatedMean, rotationBlock, roundChannels } fro
 import { elementsOf, type ParameterSpec, trainable } from '../../../src/ml/tensor/parameters.ts';
 import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
 import { evaluationGraph, type GradientGraphOptions, gradientGraph } from '../../../src/ml/training/training-graph.ts';
+import { quantizationOf } from '../../../src/model-layout/layout.ts';
 import { modelSchema } from '../../../src/protocol/run-file/model.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { openBase } from './bases.ts';

@@ -13,7 +13,7 @@ import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts'
 import { type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { newWork } from '../../../src/coordinator/core/work/work-ledger.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { learningRateSum } from '../../../src/island/core/layout.ts';
+import { learningRateSum } from '../../../src/model-layout/layout.ts';
 import type { Job } from '../../../src/protocol/run-file/run-file.ts';
 import { saveTrained } from '../../../src/run/checkpoints/save-model.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';

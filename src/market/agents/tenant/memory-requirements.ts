@@ -1,11 +1,11 @@
 /** The memory that a run's order asks of an offer. */
 
-import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../island/core/layout.ts';
 import { minParameterCounts } from '../../../island/core/memory-need.ts';
 import { memoryWorkloadOf } from '../../../island/core/model-cost.ts';
 import { checkpointDiskBytes } from '../../../island/trainer/disk-need.ts';
 import { type LanguageConfig, parametersOf } from '../../../ml/models/model.ts';
 import { countParameters } from '../../../ml/tensor/parameters.ts';
+import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../model-layout/layout.ts';
 import { baseBytes, cpuBytes, type Workload } from '../../../plan/engine-memory.ts';
 import {
   canShard,

@@ -1,7 +1,7 @@
-import { layerOf } from '../../../island/core/layout.ts';
 import { elementsOf } from '../../../ml/tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
+import { layerOf } from '../../../model-layout/layout.ts';
 import type { TensorLayout } from '../../../outer/fragments/fragments.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { abbreviatedList } from '../../../util/format.ts';

@@ -1,5 +1,4 @@
 import { type Batch, splitBatch } from '../../../data/batches.ts';
-import { modelOf, trainingOf } from '../../../island/core/layout.ts';
 import { minParameterCounts } from '../../../island/core/memory-need.ts';
 import type { Assignment } from '../../../island/core/trainer-interface.ts';
 import { recordingOf } from '../../../island/features/verification/retained-steps.ts';
@@ -10,6 +9,7 @@ import { createEmbeddedEngine } from '../../../island/trainer/embedded-engine.ts
 import type { PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import type { Numerics } from '../../../ml/training/step-record.ts';
 import type { TrainingEngine } from '../../../ml/training/training-engine.ts';
+import { modelOf, trainingOf } from '../../../model-layout/layout.ts';
 import { unpack } from '../../../outer/fragments/fragments.ts';
 
 export interface GradientRequest {

@@ -1,5 +1,5 @@
-import { trainingOf } from '../../../island/core/layout.ts';
 import { parametersOf } from '../../../ml/models/model.ts';
+import { trainingOf } from '../../../model-layout/layout.ts';
 import { codecFor } from '../../../outer/codecs/index.ts';
 import { readNumbers } from '../../../outer/codecs/numbers.ts';
 import type { Fragment } from '../../../outer/fragments/fragments.ts';

@@ -1,7 +1,7 @@
-import type { ClassifierConfig } from '../../ml/models/classifier.ts';
-import { objectReader } from '../../ml/models/config-reader.ts';
-import { positionsOf } from '../../ml/models/family.ts';
-import { llamaHiddenWidth } from '../../ml/models/llama.ts';
+import type { ClassifierConfig } from '../ml/models/classifier.ts';
+import { objectReader } from '../ml/models/config-reader.ts';
+import { positionsOf } from '../ml/models/family.ts';
+import { llamaHiddenWidth } from '../ml/models/llama.ts';
 import {
   checkModel,
   headOf,
@@ -14,20 +14,20 @@ import {
   parametersOf,
   readModelConfig,
   withContext,
-} from '../../ml/models/model.ts';
-import type { Quantization } from '../../ml/models/quantization.ts';
-import { safeConfig } from '../../ml/models/text-config.ts';
-import { modelTypeOf, readTransformersConfig } from '../../ml/models/transformers.ts';
-import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
-import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
-import { type Schedule, scheduleFactor, summedFactors } from '../../ml/training/schedule.ts';
-import type { TrainerOptions } from '../../ml/training/trainer.ts';
-import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments/fragments.ts';
-import type { OuterSettings } from '../../outer/settings.ts';
-import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
-import { ModelSettingError } from '../../util/setting-error.ts';
+} from '../ml/models/model.ts';
+import type { Quantization } from '../ml/models/quantization.ts';
+import { safeConfig } from '../ml/models/text-config.ts';
+import { modelTypeOf, readTransformersConfig } from '../ml/models/transformers.ts';
+import { countParameters, elementsOf, type ParameterSpec, trainable } from '../ml/tensor/parameters.ts';
+import { type InnerOptimizer, momentName } from '../ml/training/optimizer.ts';
+import { type Schedule, scheduleFactor, summedFactors } from '../ml/training/schedule.ts';
+import type { TrainerOptions } from '../ml/training/trainer.ts';
+import { cutIntoFragments, type Fragment, type TensorLayout } from '../outer/fragments/fragments.ts';
+import type { OuterSettings } from '../outer/settings.ts';
+import { DEFAULT_SIZE } from '../protocol/run-file/model.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { HelioError } from '../util/errors.ts';
+import { ModelSettingError } from '../util/setting-error.ts';
 
 /** Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments. */
 

@@ -109,13 +109,13 @@ function judge(tx: Transition, at: HostValidation, result: Result | null, scores
     const judges = isOwnData(tx) ? votes.filter(({ island }) => group.has(island)) : votes;
     return advanceIsolation(tx, at, 2 * judges.filter(({ score }) => hasRisenClearly(score)).length < judges.length);
   }
-  const accusers = votes.filter(({ score }) => hasRisenClearly(score));
-  const loss = lowerMedian(accusers.map(({ score }) => score.last.loss));
+  const reporters = votes.filter(({ score }) => hasRisenClearly(score));
+  const loss = lowerMedian(reporters.map(({ score }) => score.last.loss));
   const spike = isFinal ? undefined : spikeAfter(high, runStep, loss, tx.settings.divergence.isStrict === true);
   if (spike !== undefined) return changeWatch(tx, { high: spike });
-  const islands = accusers.flatMap(({ island }) => (island === HOST ? [] : island));
-  const passed = Math.min(...accusers.map(({ score }) => score.passedMerges));
-  declareSpike(tx, { runStep, loss: result?.loss ?? null }, { lowest: sinceOf(accusers), passed }, islands);
+  const islands = reporters.flatMap(({ island }) => (island === HOST ? [] : island));
+  const passed = Math.min(...reporters.map(({ score }) => score.passedMerges));
+  declareSpike(tx, { runStep, loss: result?.loss ?? null }, { lowest: sinceOf(reporters), passed }, islands);
 }
 
 function replaces(

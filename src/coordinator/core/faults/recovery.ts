@@ -49,28 +49,28 @@ function returnToFallback(tx: Transition): void {
 
 /**
  * Gives the verdict that the run has diverged.
- * @param since merge counts: of the accusers' lowest loss, and of the last model in which they found no clear rise
- * @param accusers the islands that have measured the spike
+ * @param since merge counts: of the reporters' lowest loss, and of the last model in which they found no clear rise
+ * @param reporters the islands that have measured the spike
  */
 export function declareSpike(
   tx: Transition,
   diverged: Divergence,
   since: { readonly lowest: number; readonly passed: number },
-  accusers: readonly string[],
+  reporters: readonly string[],
 ): void {
   if (since.lowest < (watchOf(tx).best?.merges ?? 0)) returnToFallback(tx);
   changeWatch(tx, { diverged, isFatal: true });
   const symptom = symptomOf(watchOf(tx));
   const isPublic = tx.settings.open?.expectsOthers === true;
   let blame = rollbacksToBaseline(tx) < MAX_TRIALS || isPublic ? assignBlame(tx, since.passed, symptom) : 'run';
-  if (blame === 'run' && isPublic && accusers.length === 1) {
-    suspend(tx, accusers[0]!, `no other island has confirmed that ${symptom}, whichever island trained`);
+  if (blame === 'run' && isPublic && reporters.length === 1) {
+    suspend(tx, reporters[0]!, `no other island has confirmed that ${symptom}, whichever island trained`);
     changeWatch(tx, { isolation: undefined });
     blame = 'island';
   }
   changeWatch(tx, { blame });
   // They measure the restored model anew, so that a change of their own data or code causes one rollback at most.
-  if (asksArrivals(tx)) for (const name of accusers) changeConduct(tx, name, { score: undefined });
+  if (asksArrivals(tx)) for (const name of reporters) changeConduct(tx, name, { score: undefined });
 }
 
 /**

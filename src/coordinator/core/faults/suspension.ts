@@ -42,7 +42,7 @@ export function readmit(tx: Transition, island: string, reason: string): void {
   tx.record({ kind: 'readmission', island, reason });
 }
 
-/** A faulty machine can return on a shared invitation with a new name and key, but it is younger than its fault. */
+/** Covers the islands that join after a suspension on their invitation: a faulty machine can change its name and key. */
 export const isOnProbation = ({ state }: Transition, island: Island): boolean =>
   suspensionsOf(state).some(
     ([, { invitation, joinedIslands, probationStep = 0 }]) =>

@@ -1,4 +1,4 @@
-/** A run reports the loss that was measured, and who measured it. The host repeats what rests on one island's word. */
+/** A run reports the loss that was measured, and who measured it. The host measures again what only one island validated. */
 
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import { blamesIslands } from '../../coordinator/core/faults/index.ts';
@@ -114,7 +114,7 @@ export async function withMeasuredLoss(
     const claim =
       after === null ? 'No island has measured a final loss' : `The islands' last loss is ${after.toFixed(4)}`;
     const lossNotice = `${claim}. The reported one is the host's, for the saved model.`;
-    // The lowest loss rests on the same word.
+    // The same island measured the lowest loss.
     return byHost({
       ...described,
       validationLoss: { ...described.validationLoss, onIslands },

@@ -47,10 +47,12 @@ export async function selfTest(
   const { task, selection, threads } = request;
   const { device, pytorch } = selection;
   const software = [VERSION, release(), pytorch && packagesChangedMs(pytorch.python)];
-  const subject = [task, device, pytorch, gpus, software, task === 'compare' && [cpus()[0]?.model, threads]];
-  const key = createHash('sha256').update(JSON.stringify(subject)).digest('hex').slice(0, 24);
-  const file = path.join(selfTestFolder(environment), `${key}.json`);
-  const known = readRebuildable(file, entrySchema);
+  const fileOf = (kind: ProbeRequest['task']): string => {
+    const subject = [kind, device, pytorch, gpus, software, kind === 'compare' && [cpus()[0]?.model, threads]];
+    const key = createHash('sha256').update(JSON.stringify(subject)).digest('hex').slice(0, 24);
+    return path.join(selfTestFolder(environment), `${key}.json`);
+  };
+  const known = readRebuildable(fileOf(task), entrySchema);
   // A failure of an engine that the user named ends the command, and the user tries again after fixing its cause.
   if (known !== undefined && !retests && (known.failure === undefined || selection.mayFallBack)) {
     const { atMs, ...result } = known;
@@ -61,8 +63,11 @@ export async function selfTest(
   signal?.throwIfAborted();
   // With a read-only state folder, the test is repeated at each start.
   orUndefined(() => {
-    makeFolder(path.dirname(file));
-    writeFileAtomic(file, JSON.stringify({ atMs: Date.now(), ...result }));
+    const atMs = Date.now();
+    makeFolder(selfTestFolder(environment));
+    writeFileAtomic(fileOf(task), JSON.stringify({ atMs, ...result }));
+    // A comparison includes the check, which an island asks for once it learns that its run needs this engine.
+    if (task === 'compare' && result.failure === undefined) writeFileAtomic(fileOf('check'), JSON.stringify({ atMs }));
   });
   return result;
 }

@@ -42,6 +42,17 @@ it('caches a result until the driver changes, and a failure for an hour', async 
   expect(await test('1', failed, true)).toEqual(failed);
 });
 
+it.each<[ProbeResult, ProbeResult]>([
+  [{ speedup: 0.5 }, {}],
+  [{ failure: 'its adapter is slow' }, { failure: 'checked anew' }],
+])('after a comparison with the result %j, a check gives %j', async (compared, checked) => {
+  const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-self-test-'));
+  onTestFinished(() => rmSync(home, { recursive: true }));
+  const context = { environment: { HELIOTROPE_HOME: home }, say: () => {} };
+  await selfTest({ ...request, task: 'compare' }, [], context, async () => compared);
+  expect(await selfTest(request, [], context, async () => ({ failure: 'checked anew' }))).toEqual(checked);
+});
+
 it('repeats a failed test at once if the user named the engine', async () => {
   const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-self-test-'));
   onTestFinished(() => rmSync(home, { recursive: true }));

@@ -1,6 +1,7 @@
-import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { selfTestFolder } from '../../src/engine-choice/self-test.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { runWarm, scratch, start, startWarm } from '../e2e/command.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
@@ -10,6 +11,8 @@ import { forkedPython, PYTHON } from './python.ts';
 if (PYTHON !== undefined) process.env.HELIOTROPE_PYTHON = forkedPython();
 
 const LINK = /heliotrope join '(http[^']+)'/;
+/** All islands share the results of the engine's self-test, which costs more than their training. */
+const SELF_TESTS = scratch();
 
 async function serve(folder: string, runFile: object) {
   writeFileSync(path.join(folder, 'shared.yaml'), JSON.stringify(runFile));
@@ -23,7 +26,9 @@ async function serve(folder: string, runFile: object) {
   };
   const joinAs = (name: string): string[] => ['join', LINK.exec(host.stderr())![1]!, '--name', name, '--threads', '1'];
   const homeOf = (name: string): string => {
-    mkdirSync(path.join(folder, name), { recursive: true });
+    const selfTests = selfTestFolder({ HELIOTROPE_HOME: path.join(folder, name, 'home') });
+    mkdirSync(path.dirname(selfTests), { recursive: true });
+    if (!existsSync(selfTests)) symlinkSync(SELF_TESTS, selfTests);
     return path.join(folder, name);
   };
   return { host, summary, joinAs, homeOf };

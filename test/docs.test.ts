@@ -9,7 +9,7 @@ const ROOT = path.resolve(import.meta.dirname, '..');
 const MAX_LINE_LENGTH = 110;
 const MAX_COLUMNS = 5;
 /** For all written pages together, counted as `wc -w` does. To add a topic, delete what no reader needs. */
-const MAX_WRITTEN_WORDS = 60_000;
+const MAX_WRITTEN_WORDS = 57_000;
 /** A longer page is split, or shortened. The protocol's extensions are the longest. */
 const MAX_PAGE_WORDS = 4_200;
 /** `npm test` checks that each equals the output of its generator. */

@@ -22,7 +22,12 @@ export const workSchema = z.object({
   isEpochEstimated: z.boolean(),
   /** Whether the run has ended with fewer steps or less of its data than planned, and not by one of its stop rules. */
   isShort: z.boolean(),
-  /** Set where a record may have been skipped or repeated: bounds of the share of the data that was trained on. */
+  /**
+   * Set where a record may have been skipped or repeated: bounds of the share of the data that was trained on.
+   * - `fixed-shards`: `max` assumes equal shards, and `min` is 0, because single records are not tracked.
+   * - `unassigned-steps`: some islands read their own `--data`, or run an older version.
+   * - `loss-spike`: a rollback skipped batches.
+   */
   coverage: z
     .object({ cause: z.enum(['fixed-shards', 'unassigned-steps', 'loss-spike']), min: amount, max: amount })
     .nullable(),

@@ -1,4 +1,7 @@
-/** Identifies a base model by its content, so that trained adapters are never combined with other weights. */
+/**
+ * Identifies a base model by its content, so that trained adapters are never combined with other weights. The files are
+ * hashed whole, because samples would miss edited rows of an embedding.
+ */
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
 import path from 'node:path';

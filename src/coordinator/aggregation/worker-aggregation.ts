@@ -9,6 +9,9 @@
  *   slice-reads       values and hashes across slices
  * SliceWorker         in a thread or process: `Aggregation` on its slices
  * ```
+ *
+ * Results equal those of whole fragments, except for rounding in a clipped update's norm. Losing a merge thread fails
+ * the run if the run has no slices, or if the thread held an upload that the log would not keep.
  */
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { canSlice, sliceElementsOf } from '../../outer/slices.ts';

@@ -1,4 +1,9 @@
-/** The entries of a site's privacy ledger. The format is specified in docs/guides/federation-site.md#privacy-ledger. */
+/**
+ * The entries of a site's privacy ledger (docs/guides/federation-site.md#privacy-ledger). This is a stored format, which
+ * Python islands write too. `data` has a data set's paths and hashes, and a release's `data` is the `id` of such an
+ * entry. The releases are further DP-SGD `steps`, a `round` of site-level DP, an `answer` with `steps` noisy statistics,
+ * and a `plain` run or query without noise.
+ */
 import { z } from 'zod';
 
 const entry = { id: z.string().min(1), atS: z.number().min(0).max(1e12) };
@@ -31,7 +36,9 @@ export const entrySchema = z.discriminatedUnion('kind', [
   z.object({
     ...entry,
     kind: z.literal('cap'),
+    /** The latest cap per data set holds. Null means every data set. */
     data: z.string().nullable(),
+    /** Null lifts the cap. */
     epsilon: z.number().min(0).nullable(),
     delta: z.number().positive().lt(1),
   }),

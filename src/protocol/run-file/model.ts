@@ -176,7 +176,7 @@ export const modelSchema = z
       .enum(['int8', 'nf4', 'none'])
       .optional()
       .describe(
-        'With lora: int8 holds the frozen base in eight bits during training (QLoRA), which takes a quarter of the memory; nf4 holds it in four bits, and needs the PyTorch engine; none never quantizes. The saved model merges the adapter into the original or the dequantized base, whichever validates better. WebGPU islands do not quantize. Default: each island decides; on a CPU, the embedded engine uses int8 from 100 million parameters.',
+        'With lora: int8 holds the frozen base in eight bits during training (QLoRA), which takes a quarter of the memory; nf4 holds it in four bits, and needs the PyTorch engine; none never quantizes. The saved model merges the adapter into the original base, unless the dequantized base validates clearly better. WebGPU islands do not quantize. Default: each island decides; on a CPU, the embedded engine uses int8 from 100 million parameters.',
       ),
     weights: z
       .string()

@@ -1,7 +1,8 @@
 """One rank's slices: their exchange state, and the threads that encode, transfer and decode them.
 
 Rank 0's owner runs in the exchange process, and every other rank's in its training process. The exchange
-process decides everything, and calls the methods through `owners.py`.
+process decides everything, and calls the methods through `owners.py`. Owners decode a merge as it streams,
+but the model gets it only when it is complete, so a lost connection never leaves half a merge.
 """
 
 from __future__ import annotations

@@ -1,6 +1,11 @@
 /**
  * The HTTP protocol between a host and a trusted verifier, which recomputes the gradients of step checks for it. Both
  * must have the same version of Heliotrope, so the formats may change in any release.
+ *
+ * - `GET checks/next` returns a line of JSON and then the weights, or 204. A check names the step to recompute, but not
+ *   the island or its gradient.
+ * - `GET bases/RUN?from=OFFSET` returns the run's `base` transfer from that byte.
+ * - `POST checks/ID` reports `working`, and then `gradient` or `failed`. 404 means that the host has stopped waiting.
  */
 import { z } from 'zod';
 import type { Batch } from '../../../data/batches.ts';

@@ -23,6 +23,7 @@ from heliotrope.torch.description import describe
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import trained_parameters
 from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.replicas import Replicas
 from heliotrope.torch.user_loop import UserLoop
 from tests.torch.matrix import Net, optimizer_of
 
@@ -156,3 +157,21 @@ def test_lightning_reports_the_batch_loss_with_gradient_accumulation() -> None:
         max_steps=1, accumulate_grad_batches=4, accelerator="cpu", barebones=True, callbacks=[Recording()]
     ).fit(Module(), torch.utils.data.DataLoader(range(8)))
     assert shown == [2.0] * 4
+
+
+@pytest.mark.parametrize(
+    ("dtype", "copies", "mean"),
+    [(torch.bfloat16, [256, 1, 1, 2], 65), (torch.float16, [40_000] * 4, 40_000)],
+)
+def test_replicas_are_not_summed_in_16_bits(dtype: torch.dtype, copies: list[int], mean: int) -> None:
+    weight = torch.tensor(copies[:1], dtype=dtype)
+    ranks = SimpleNamespace(
+        rank=0,
+        gathered=lambda own: [own],
+        receive=lambda into, rank: into.fill_(copies[rank]),
+        exchange=lambda *_: None,
+    )
+    state = SimpleNamespace(trained={"w": weight})
+    replicas: Any = SimpleNamespace(_ranks=ranks, _state=state, _first={"w": 0}, _claims=[{"w": 1}] * 4)
+    Replicas._equalize(replicas, ["w"], averages=True)
+    assert weight.item() == mean

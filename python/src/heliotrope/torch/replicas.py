@@ -148,10 +148,12 @@ class Replicas:
                 others = [rank for rank, each in enumerate(self._claims) if each.get(name) == claim][1:]
                 if averages:
                     theirs = torch.empty_like(values)
+                    # A sum in 16 bits would round at each rank, and can overflow in float16.
+                    total = values.to(torch.promote_types(values.dtype, torch.float32))
                     for rank in others:
                         ranks.receive(theirs, rank)
-                        values += theirs
-                    values /= 1 + len(others)
+                        total += theirs
+                    values.copy_(total.div_(1 + len(others)))
                 ranks.exchange([(values, rank) for rank in others], [])
             else:
                 if averages:

@@ -135,8 +135,10 @@ export function newestRuns(runs: string): readonly string[] {
   return listRuns(runs)
     .flatMap((name) => {
       // Another process may have removed the run since it was listed.
-      const stats = statSync(path.join(runs, name, 'run.yaml'), { throwIfNoEntry: false });
-      return stats === undefined ? [] : [{ name, ms: stats.birthtimeMs }];
+      const createdMs = (file: string) => statSync(path.join(runs, name, file), { throwIfNoEntry: false })?.birthtimeMs;
+      const ms = createdMs('run.yaml');
+      // run.yaml is replaced when the run's base is renamed, but run.id never is.
+      return ms === undefined ? [] : [{ name, ms: Math.min(ms, createdMs('run.id') ?? ms) }];
     })
     .sort((a, b) => b.ms - a.ms)
     .map(({ name }) => name);

@@ -2,16 +2,7 @@
  * Keeps the references between runs true. A run names its base by path, but `runs/latest` moves with every new run, and
  * a run is renamed when another takes its name.
  */
-import {
-  accessSync,
-  constants,
-  globSync,
-  lstatSync,
-  readFileSync,
-  realpathSync,
-  truncateSync,
-  writeFileSync,
-} from 'node:fs';
+import { accessSync, constants, globSync, lstatSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument, visit } from 'yaml';
 import { movePaths } from '../config/job-paths.ts';
@@ -21,6 +12,7 @@ import { ADAPTER_CONFIG } from '../ml/models/adapter-config.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
+import { writeFileAtomic } from '../util/files.ts';
 import { portablePath } from '../util/platform/files.ts';
 import { createRunFolder, isRunFolder, listRuns, type NewRunFolder } from './run-folder.ts';
 import { isHosted } from './run-lock.ts';
@@ -77,18 +69,12 @@ export function replaceRunFolder(runs: string, name: string, keepAs?: string): N
   if (made.keptAs === undefined) return made;
   for (const { file, textFor } of references)
     try {
-      overwrite(file, textFor(path.resolve(made.keptAs)));
+      writeFileAtomic(file, textFor(path.resolve(made.keptAs)), statSync(file).mode & 0o777);
     } catch (error) {
       made.unlock();
       throw explainSystemError(error, `record in ${file} that its base is now ${made.keptAs}`);
     }
   return made;
-}
-
-/** Writes in place, because runs are ordered by the creation time of their run.yaml. */
-function overwrite(file: string, text: string): void {
-  writeFileSync(file, text, { flag: 'r+' });
-  truncateSync(file, Buffer.byteLength(text));
 }
 
 /** The files of `run` that name paths inside `base`. @throws HelioError HELIO-1005 if they cannot be changed now */
@@ -101,7 +87,7 @@ function referencesOf(run: string, base: string): readonly Reference[] {
   );
   const references = [runFile, ...adapters];
   const isWritable = ({ file }: Reference): boolean =>
-    orUndefined(() => accessSync(file, constants.W_OK) ?? true) === true;
+    [file, path.dirname(file)].every((each) => orUndefined(() => accessSync(each, constants.W_OK) ?? true));
   const obstacle = isHosted(run)
     ? 'is being trained right now'
     : references.every(isWritable)

@@ -1,11 +1,14 @@
 /** A run keeps its base when `latest` moves, and when the base's name is given to a new run. */
-import { cpSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, linkSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
 import { openModel, requireSameBase } from '../../src/config/model-chain.ts';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import { type OpenedRun, openRun, releaseRun } from '../../src/run/lifecycle/open-run.ts';
+import { newestRuns } from '../../src/run-folder/run-folder.ts';
+import { runIdentity } from '../../src/run-folder/run-identity.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
 import { replaceRunFolder } from '../../src/run-folder/run-references.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
@@ -36,6 +39,19 @@ it('a run follows its base to the new name, however often the old one is used ag
   }
   cpSync(inRuns('chat/model.safetensors'), inRuns('text-1/model.safetensors'));
   expect(() => openModel(inRuns('chat/adapter'))).toThrow('has changed since the adapter');
+});
+
+it('a run file is replaced as a whole, so that a crash cannot damage it, and its run keeps its age', async () => {
+  runIdentity('chat', inRuns('chat'));
+  const [earlier, text] = [path.join(root, 'earlier.yaml'), readFileSync(inRuns('chat/run.yaml'), 'utf8')];
+  linkSync(inRuns('chat/run.yaml'), earlier);
+  // File times advance in ticks of several milliseconds.
+  await setTimeout(20);
+  cpSync(inRuns('text'), inRuns('later'), { recursive: true });
+  await setTimeout(20);
+  replaceRunFolder(runs, 'text').unlock();
+  expect([storedJobOf(inRuns('chat')).model.base, readFileSync(earlier, 'utf8')]).toEqual(['../text-1', text]);
+  expect(newestRuns(runs)[0]).toBe('later');
 });
 
 it('the base of a run that is being trained is not renamed, but other runs are', () => {

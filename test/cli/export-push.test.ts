@@ -7,6 +7,7 @@ import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { copyExternal, writeModel } from '../../src/artifacts/model/export-model.ts';
 import { pushModel } from '../../src/artifacts/model/push-model.ts';
 import { exportModel } from '../../src/cli/commands/export.ts';
+import { train } from '../../src/cli/commands/train.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { uploadTarget, uploadToHub } from '../../src/hub/upload.ts';
 import { modelCard } from '../../src/report/model-card.ts';
@@ -193,4 +194,19 @@ it.each([
   const target = uploadTarget('ada/tiny', { HF_ENDPOINT: endpoint(), HF_TOKEN: 'hf_right', HF_HOME: scratch });
   await pushModel(target, { folder, format: 'peft', out, isPublic: false, say: () => {} });
   expect(JSON.parse(hub.files.get('adapter_config.json'))).toEqual({ r: 2, base_model_name_or_path: uploaded });
+});
+
+it.each([
+  ['run.id', '', 'that would overwrite the model of another run'],
+  ['config.json', '', "that would overwrite a config.json that is not a model's"],
+  ['notes.txt', 'notes.txt/model', 'notes.txt is not a folder'],
+])('train refuses an output_dir with %s before it starts a run', async (file, below, why) => {
+  const [out, runs] = [mkdtempSync(path.join(scratch, 'out-')), path.join(scratch, 'no-runs')];
+  writeFileSync(path.join(out, file), '{}');
+  const context = { json: true, runs, environment: {} } as Parameters<typeof train>[2];
+  const runFile = path.join(scratch, 'again.yaml');
+  cpSync(path.join(folder, 'run.yaml'), runFile);
+  for (const option of ['outputDir', 'checkOutputDir'])
+    await expect(train(runFile, { [option]: path.join(out, below) }, context)).rejects.toThrow(why);
+  expect(existsSync(runs)).toBe(false);
 });

@@ -1,6 +1,7 @@
 /** The folder that receives a whole model. It often holds an earlier one, or is named by mistake. */
-import { existsSync, readdirSync, realpathSync, rmSync } from 'node:fs';
+import { accessSync, constants, existsSync, readdirSync, realpathSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
+import type { ReadRun } from '../../config/run-file.ts';
 import { BESIDE } from '../../data/tokenizer/special-tokens.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../../ml/models/adapter-config.ts';
 import { readConfigFile } from '../../ml/models/config-file.ts';
@@ -13,25 +14,56 @@ const isSameFolder = (a: string, b: string): boolean =>
   existsSync(a) && existsSync(b) && realpathSync(a) === realpathSync(b);
 const jsonIn = (...parts: readonly string[]) => orUndefined(() => readConfigFile(path.join(...parts)));
 
+/**
+ * What a model would overwrite in `target`, other than an earlier export.
+ * @param base the folder of its adapter's base
+ */
+function overwrittenIn(target: string, base: string | undefined, hasConfig: boolean): string | undefined {
+  if (existsSync(path.join(target, 'run.id'))) return 'the model of another run';
+  if (base !== undefined && isSameFolder(base, target)) return "the base of the run's adapter";
+  const hasOtherConfig =
+    hasConfig &&
+    existsSync(path.join(target, 'config.json')) &&
+    jsonIn(target, 'config.json')?.model_type === undefined &&
+    !readdirSync(target).some(isWeightFile);
+  return hasOtherConfig ? "a config.json that is not a model's" : undefined;
+}
+
 /** @throws HelioError HELIO-1006 if the model of `source` would overwrite more than an earlier export in `target` */
 export function requireReplaceable(source: string, target: string): void {
   if (!existsSync(target) || isSameFolder(source, target)) return;
-  const refuse = (what: string): never => {
+  const named = jsonIn(source, 'adapter', ADAPTER_CONFIG)?.base_model_name_or_path;
+  const base = typeof named === 'string' && path.isAbsolute(named) ? named : undefined;
+  const what = overwrittenIn(target, base, existsSync(path.join(source, 'config.json')));
+  if (what === undefined) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `The model was not saved in ${target}, because that would overwrite ${what}.`,
+    `Save it elsewhere: \`heliotrope export ${shellWord(source)} --out FOLDER\`.`,
+  );
+}
+
+/**
+ * Checks before training that a run's model can be saved in `target`.
+ * @param runFolder the folder in which the run will train
+ * @throws HelioError HELIO-1006
+ */
+export function requireOutputDir({ job, folder }: ReadRun, runFolder: string, target: string): void {
+  if (path.resolve(target) === path.resolve(runFolder) || isSameFolder(runFolder, target)) return;
+  const refuse = (why: string): never => {
     throw new HelioError(
       'HELIO-1006',
-      `The model was not saved in ${target}, because that would overwrite ${what}.`,
-      `Save it elsewhere: \`heliotrope export ${shellWord(source)} --out FOLDER\`.`,
+      `The model cannot be saved in ${target}, because ${why}.`,
+      'Pass another folder as output_dir.',
     );
   };
-  if (existsSync(path.join(target, 'run.id'))) refuse('the model of another run');
-  const base = jsonIn(source, 'adapter', ADAPTER_CONFIG)?.base_model_name_or_path;
-  if (typeof base === 'string' && path.isAbsolute(base) && isSameFolder(base, target))
-    refuse("the base of the run's adapter");
-  const hasOtherConfig =
-    [source, target].every((folder) => existsSync(path.join(folder, 'config.json'))) &&
-    jsonIn(target, 'config.json')?.model_type === undefined &&
-    !readdirSync(target).some(isWeightFile);
-  if (hasOtherConfig) refuse("a config.json that is not a model's");
+  let existing = path.resolve(target);
+  while (!existsSync(existing) && path.dirname(existing) !== existing) existing = path.dirname(existing);
+  if (orUndefined(() => statSync(existing).isDirectory()) !== true) refuse(`${existing} is not a folder`);
+  if (!orUndefined(() => accessSync(existing, constants.W_OK) ?? true)) refuse(`${existing} is read-only`);
+  const { base, lora } = job.model;
+  const what = overwrittenIn(target, lora && base && path.resolve(folder, base), true);
+  if (what !== undefined) refuse(`that would overwrite ${what}`);
 }
 
 /**

@@ -73,6 +73,7 @@ import {
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
 const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
+const { requireOutputDir } = lazyModule(() => import('../../artifacts/model/export-folder.ts'));
 const { saveModel } = lazyModule(() => import('../../artifacts/model/save-model.ts'));
 
 export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
@@ -82,6 +83,8 @@ export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'i
   readonly resumeSame?: boolean;
   /** Receives a copy of the trained model. It is TRL's `--output_dir`. */
   readonly outputDir?: string;
+  /** A folder that is only checked, because Python saves the model there itself. */
+  readonly checkOutputDir?: string;
   /** Rents the islands instead of starting them on this machine. */
   readonly on?: 'market';
 }
@@ -118,6 +121,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     .option('--dry-run', 'only estimate memory, network traffic, time and energy')
     .addOption(exitOnStdinCloseOption().hideHelp())
     .addOption(new Option('--resume-same').conflicts(['resume', 'on']).hideHelp())
+    .addOption(new Option('--check-output-dir <folder>').hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
     .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
     .addOption(keepOpenOption())
@@ -144,6 +148,11 @@ export async function train(
   const file = await runFileOf(given, withRunAsModel(options, context.runs));
   const runFile = loadTrainable(file, options, context.runs);
   checkHardwareOptions(options);
+  const outputDir = options.outputDir ?? options.checkOutputDir;
+  if (outputDir !== undefined && typeof runFile !== 'string') {
+    const runFolder = file === undefined ? path.dirname(runFile.file) : path.join(context.runs, runFile.job.name);
+    await requireOutputDir(runFile, runFolder, outputDir);
+  }
   if (options.on === 'market') return trainOnMarket(runFile, options, context);
   if (options.budget !== undefined)
     throw new HelioError(

@@ -41,6 +41,7 @@ def train(
         "resume_same": resume is True and has_settings,
         "device": device or given.flags.pop("device", None),
         "engine": engine,
+        "check_output_dir": given.outputs.get("output_dir"),
     }
     call = call_of(["train"], settings, given.keys, folder, {**given.flags, **named}, options)
     callbacks = Callbacks(given.callbacks, keys.get("args")) if given.callbacks else None

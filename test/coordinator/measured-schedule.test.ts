@@ -150,6 +150,17 @@ describe('with real tensors', () => {
     for (const { state, steps } of run.islands) expect(state.place + dataLeadOf(state)).toBe(steps);
   });
 
+  it('does not count the merges that a rollback has skipped toward a traffic cap', () => {
+    const mergesAfter = (skipped: number): number => {
+      const measured = { ...MEASURED, maxRounds: 10 };
+      const settings = settingsFor({ schedule: 'measured', innerSteps: 6 }, { steps: 300, measured });
+      const run = new World({ settings, islands: 2, random: seededRandom(1), stepMs: () => 60 });
+      run.state = { ...run.state, merges: skipped, settled: skipped, means: skipped };
+      return run.run().state.merges - skipped;
+    };
+    expect(mergesAfter(6)).toBe(mergesAfter(0));
+  });
+
   it('no step is merged twice, and replay decides the same, under all faults', () => {
     for (const seed of seeds(2)) {
       const run = world(seed, { crash: 0.002, cut: 0.004, stall: 0.002, kill: 0.0004, rest: 0.002 }).run();

@@ -271,7 +271,9 @@ function planOf(
 /** The shortest round that fits the remaining steps into the merges that the traffic cap has left, after this one. */
 function cappedLength({ settings, state }: Transition, stepsLeft: number): number {
   const { maxRounds } = settings.measured!;
-  return maxRounds === undefined ? 0 : Math.ceil(stepsLeft / Math.max(1, maxRounds - state.merges - 1));
+  // The merges that a rollback skips have caused no traffic.
+  const merges = state.merges - (state.means ?? 0);
+  return maxRounds === undefined ? 0 : Math.ceil(stepsLeft / Math.max(1, maxRounds - merges - 1));
 }
 
 /** Leaves room for a change of speed, so that no island has overlapped more steps than its next round has. */

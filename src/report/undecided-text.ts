@@ -13,6 +13,8 @@ export interface Undecided {
   readonly risen: Losses;
   readonly others: Losses;
   readonly ruined: Losses;
+  /** The step of the last result, for each island in `risen` that has missed the last validation. */
+  readonly lastSteps: ReadonlyMap<string, number>;
   /** The islands that have never measured a finite loss. */
   readonly overflowed: readonly string[];
   readonly onHost: { readonly lowest: number; readonly last: number } | undefined;
@@ -26,14 +28,14 @@ export interface Undecided {
   readonly earlierStep: number | undefined;
 }
 
-const change = (name: string, from: number, to: number): string =>
-  `${name} (${from.toPrecision(3)} → ${Number.isFinite(to) ? to.toPrecision(3) : 'no finite loss'})`;
+const change = (name: string, from: number, to: number, step?: number): string =>
+  `${name} (${from.toPrecision(3)} → ${Number.isFinite(to) ? to.toPrecision(3) : 'no finite loss'}${step === undefined ? '' : `, last measured at step ${step}`})`;
 
 export function undecidedText(job: Job, undecided: Undecided): string | undefined {
   const { risen, others, ruined, overflowed, onHost, outsized, omitted } = undecided;
   const worse = [...(onHost === undefined ? [] : [{ island: 'the host', ...onHost }]), ...risen]
     .toSorted((a, b) => b.last / b.lowest - a.last / a.lowest)
-    .map(({ island, lowest, last }) => change(island, lowest, last));
+    .map(({ island, lowest, last }) => change(island, lowest, last, undecided.lastSteps.get(island)));
   const better = others.map(({ island, first, last }) => change(island, first, last));
   const peaks = ruined.map(
     ({ island, highest, highestStep }) => `${island} (${highest.toPrecision(3)} at step ${highestStep})`,

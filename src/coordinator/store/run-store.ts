@@ -80,6 +80,8 @@ export interface Pins {
   readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
   /** The earlier baseline that the state names as `fallback`. */
   readonly confirmed: Pins['best'];
+  /** Only version 0.6.0 has saved it. The next baseline frees it. */
+  readonly earlier: Pins['best'];
   readonly candidate: {
     readonly model: Pick<ValidatedModel, 'merges'> & Resumable;
     readonly blobs: Snapshot['blobs'];

@@ -79,6 +79,7 @@ export class BestModel {
       if (!fallback || fallback.merges === former?.model.merges)
         await this.#delete(await this.#store.pin('confirmed', fallback ? former : undefined));
       await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
+      await this.#delete(await this.#store.pin('earlier', undefined));
     }
     await this.#delete(await this.#store.pin('candidate', undefined));
   }
@@ -106,7 +107,11 @@ export class BestModel {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
     const best = await savedBaseline(this.#store, state);
     if (best === undefined || !(prepared.job.checkpoints.keepBest ?? endsWorse(run))) return undefined;
-    const beatsLast = beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data);
+    // Other islands may have measured the last model, on a differently quantized base.
+    const { best: baseline, excess } = state.divergence ?? {};
+    const isCompared = excess?.merges === state.lastLossMerges && baseline?.merges === best.model.merges;
+    const lastLoss = isCompared && state.lastLoss !== null ? best.model.loss + excess.loss : state.lastLoss;
+    const beatsLast = beatsLastModel(best.model.loss, { ...state, lastLoss }, 'paths' in prepared.job.data);
     return beatsLast ? this.weightsOf(prepared, best) : undefined;
   }
 

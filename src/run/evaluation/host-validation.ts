@@ -21,6 +21,8 @@ export type MeasureRequest =
 export interface MeasureReply {
   readonly measured?: Measured;
   readonly failure?: string;
+  /** The failure is the model's, and not the host's. */
+  readonly isNotFinite?: boolean;
 }
 
 /** A pass over the validation data is not begun if it is expected to take longer. */
@@ -38,6 +40,7 @@ export class HostValidation {
   #child: ChildProcess | undefined;
   #ended: Promise<MeasureReply> | undefined;
   #failure: string | undefined;
+  #isNotFinite = false;
 
   /** @param onStart called once the host is known to be able to validate */
   constructor(folder: string, model: LanguageConfig, onStart: () => void, signal?: AbortSignal) {
@@ -49,6 +52,11 @@ export class HostValidation {
   /** Why a measurement is missing, as a clause. */
   get failure(): string | undefined {
     return this.#failure;
+  }
+
+  /** Whether the measurement is missing because the model's output is not finite. */
+  get isNotFinite(): boolean {
+    return this.#isNotFinite;
   }
 
   /**
@@ -98,8 +106,9 @@ export class HostValidation {
     const reply = new Promise<MeasureReply>((resolve) => child.once('message', resolve));
     // If the request cannot be sent, the process has ended.
     child.send(request, () => {});
-    const { measured, failure } = await Promise.race([reply, this.#ended!]);
+    const { measured, failure, isNotFinite = false } = await Promise.race([reply, this.#ended!]);
     this.#failure ??= failure;
+    this.#isNotFinite = isNotFinite;
     return measured;
   }
 }

@@ -13,6 +13,7 @@ import { type LanguageConfig, parametersOf } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
+import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
 import { lowerBackgroundPriority } from '../../util/priority.ts';
 import { initialParameters } from '../prepare/parameters.ts';
@@ -84,6 +85,9 @@ process.once('disconnect', () => process.exit());
 lowerBackgroundPriority();
 process.on('message', (request: MeasureRequest) => {
   void answer(request)
-    .catch((error: unknown) => ({ failure: error instanceof Error ? error.message : String(error) }))
+    .catch((error: unknown) => ({
+      failure: error instanceof Error ? error.message : String(error),
+      isNotFinite: error instanceof HelioError && error.code === 'HELIO-2002',
+    }))
     .then((reply) => process.send!(reply));
 });

@@ -8,7 +8,7 @@ import { FAR_FACTOR, TOLERANCE } from '../../coordinator/core/validation/evaluat
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type BestModel, beatsLastModel, type EndedRun, type KeptModel } from '../checkpoints/best-model.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import type { MeasureModel } from './measured-loss.ts';
+import { type MeasureModel, NotFiniteError } from './measured-loss.ts';
 
 /** Whether the host chooses by its own measurements: on a reference set, or if the islands' results are missing or in doubt. */
 function hostDecides(run: EndedRun, earlier: KeptModel | undefined): boolean {
@@ -32,11 +32,16 @@ export async function chooseResult(
   const earlier = await bestModel.result(prepared, run);
   if (!hostDecides(run, earlier)) return earlier ?? { parameters: await readLast() };
   const hasDiverged = state.divergence?.diverged !== undefined;
-  const measured = async (model: KeptModel): Promise<KeptModel> => ({
-    ...model,
-    measured: await measure(model).catch(() => undefined),
-  });
-  // If the last model has no finite result, the host can still measure an earlier one.
+  let isHostAble = true;
+  const measured = async (model: KeptModel): Promise<KeptModel> => {
+    try {
+      return { ...model, measured: await measure(model) };
+    } catch (error) {
+      isHostAble = error instanceof NotFiniteError;
+      return model;
+    }
+  };
+  // If the last model has no finite result, the host can still measure an earlier one. Its own failure proves nothing.
   const lossOf = ({ measured }: KeptModel): number => measured?.loss ?? Number.POSITIVE_INFINITY;
   const wantsBest = job.checkpoints.keepBest === true || hasDiverged;
   const isLower = (loss: number, than: number): boolean =>
@@ -45,9 +50,9 @@ export async function chooseResult(
   const first = await measured(hasDiverged ? earlier! : { parameters: await readLast() });
   let best = first;
   for (const saved of await bestModel.saved(run)) {
+    if (!isHostAble) break;
     if (!isLower(saved.model.loss, lossOf(best)) || (saved.model.merges === state.merges && !hasDiverged)) continue;
     const other = await measured(await bestModel.weightsOf(prepared, saved));
-    if (other.measured === undefined) break;
     if (isLower(lossOf(other), lossOf(best))) best = other;
   }
   // In a public run, one island's result is not enough to replace the last model.

@@ -76,6 +76,11 @@ export async function reportUndecided(
   }));
   const sitesWarning = undecidedText(prepared.job, {
     ...{ isOwnData, isOverfit, earlierStep },
+    lastSteps: new Map(
+      risen.flatMap(({ island, score: { last } }) =>
+        last.merges < state.lastLossMerges ? [[island, last.runStep]] : [],
+      ),
+    ),
     onHost: lower && { lowest: lower.loss, last: measured?.loss ?? Number.POSITIVE_INFINITY },
     omitted: isOwnData && state.divergence?.diverged === undefined ? later.map(({ name }) => name) : [],
     risen: lossByIsland.filter((_, i) => hasRisen(votes[i]!.score)),

@@ -25,7 +25,10 @@ export interface RunFolder {
   readonly folder: string;
 }
 
-/** @throws Error whose message says why the host cannot measure */
+/** The host has run the model, whose output is not finite. */
+export class NotFiniteError extends Error {}
+
+/** @throws NotFiniteError, or another Error whose message says why the host cannot measure */
 export type MeasureModel = (model: KeptModel) => Promise<NonNullable<KeptModel['measured']>>;
 
 /** Call it once the model's files are written. @param kept its parameters must be the whole model's */
@@ -41,13 +44,13 @@ export async function measureSavedModel(
     throw new Error('the validation data stay at the sites');
   if (!isLanguage(model)) {
     const measured = await hostLoss(prepared, kept.parameters);
-    if (measured === undefined) throw new Error('the model has no finite output on held-out data');
+    if (measured === undefined) throw new NotFiniteError('the model has no finite output on held-out data');
     return measured;
   }
   if (signal?.aborted === true) throw new Error('the run was stopped');
   const host = new HostValidation(folder, model, () => say('validating the saved model'), signal);
   const measured = await host.measure('saved', ORIGINAL_BASE).finally(() => host.close());
-  if (measured === undefined) throw new Error(host.failure);
+  if (measured === undefined) throw host.isNotFinite ? new NotFiniteError(host.failure) : new Error(host.failure);
   return measured;
 }
 

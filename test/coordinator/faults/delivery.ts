@@ -5,7 +5,7 @@ import type { Summary } from '../../../src/report/summary.ts';
 import type { KeptModel } from '../../../src/run/checkpoints/best-model.ts';
 import { chooseResult } from '../../../src/run/faults/choose-result.ts';
 import { reportUndecided } from '../../../src/run/faults/earlier-model.ts';
-import { withMeasuredLoss } from '../../../src/run/faults/measured-loss.ts';
+import { NotFiniteError, withMeasuredLoss } from '../../../src/run/faults/measured-loss.ts';
 import { type Example, evaluate, PARAMETERS } from './network.ts';
 import type { SimulatedSetup } from './run-files.ts';
 import { type SimulatedHost, weightsOf } from './simulated-host.ts';
@@ -17,18 +17,22 @@ const weightsIn = (file: string): Float32Array =>
 /**
  * The model, loss and warnings with which the product ends a run.
  * @param heldOut the host's validation data, if it has any
+ * @param failures the number of its first measurements that fail
  */
 export async function deliver(
   { settings, prepared }: SimulatedSetup,
   host: SimulatedHost,
   state: RunState,
   heldOut: readonly Example[] | undefined,
+  failures = 0,
 ) {
+  let calls = 0;
   const measure = async ({ parameters }: KeptModel) => {
     if (heldOut === undefined) throw new Error('the host has no validation data');
+    if (++calls <= failures) throw new Error('this host lacks the memory');
     const { loss } = evaluate(weightsOf(parameters), heldOut);
     // A real host computes in float32.
-    if (!Number.isFinite(Math.fround(loss))) throw new Error('the model has no finite output');
+    if (!Number.isFinite(Math.fround(loss))) throw new NotFiniteError('the model has no finite output');
     return { loss };
   };
   const run = { settings, state };

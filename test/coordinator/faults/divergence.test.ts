@@ -129,6 +129,20 @@ describe('a run that diverges', () => {
     expect([w.state.divergence?.best?.loss, state.phase, state.divergence?.best?.loss]).toEqual([7, 'failed', 6]);
   });
 
+  it.each([
+    { validation: [6, 7], kept: 6 },
+    { validation: [6, 5], kept: 5 },
+  ])('keeps the better of $validation if all islands of a served run leave so', ({ validation, kept }) => {
+    const open = { expectsOthers: false, hasOwnValidation: false };
+    const w = world(validation, { islands: 2, settings: { keepsBest: true, open } }).run(4_000);
+    const reason = 'its training diverged (HELIO-2002); its log has the details';
+    let { state } = w;
+    for (const island of ['island-1', 'island-2'])
+      ({ state } = transition(w.options.settings, state, { kind: 'left', island, reason }, w.nowMs));
+    const losses = [w.state, state].map(({ divergence }) => divergence?.best?.loss);
+    expect([state.phase, losses]).toEqual(['failed', [validation[1], kept]]);
+  });
+
   it('is stopped when it collapses to below its initial loss', () => {
     expect(outcome([6, 3, 5.5], { training: [3, 3, 5.5] })).toEqual(['failed', 250]);
   });

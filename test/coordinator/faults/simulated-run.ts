@@ -48,6 +48,8 @@ export interface SimulationOptions {
   readonly isUnguarded?: boolean;
   /** A run that is not over by then has hung. */
   readonly untilS?: number;
+  /** The number of the host's first measurements that fail at the run's end. */
+  readonly hostFailures?: number;
   /** Called once per second. */
   readonly onSecond?: (run: SimulatedRun) => Promise<void> | void;
 }
@@ -63,7 +65,9 @@ export async function simulate(fleet: Fleet, options: SimulationOptions = {}) {
     await options.onSecond?.(run);
     await run.tick();
   }
-  const delivered = await deliver(setup, host, run.state, fleet.heldOut).finally(() => host.close());
+  const delivered = await deliver(setup, host, run.state, fleet.heldOut, options.hostFailures).finally(() =>
+    host.close(),
+  );
   const { state, refusals, answers, second } = run;
   return {
     ...{ ...delivered, state, settings: setup.settings, records, refusals, answers, second },

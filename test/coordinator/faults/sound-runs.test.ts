@@ -5,7 +5,7 @@ import { seeds } from '../../soak.ts';
 import type { Volunteer } from './fleets.ts';
 import { evaluate } from './network.ts';
 import { soundRun } from './outcomes.ts';
-import { INNER_STEPS, STEPS } from './run-files.ts';
+import { INNER_STEPS, STEPS, setupOf } from './run-files.ts';
 import {
   between,
   dataOf,
@@ -18,6 +18,8 @@ import {
   run,
   sound,
 } from './scenarios.ts';
+import { openHost } from './simulated-host.ts';
+import type { SimulatedRun } from './simulated-run.ts';
 
 async function expectUnharmed(file: Parameters<typeof run>[0], volunteers: readonly Volunteer[]) {
   const [outcome, reference] = [await run(file, volunteers), await run(file, volunteers, { isUnguarded: true })];
@@ -124,6 +126,65 @@ describe('a run that overfits', () => {
     expect(lowest).toBeLessThan(outcome.state.lastLoss! / 1.25);
     expect(evaluate(outcome.weights, volunteers[0]!.heldOut!).loss).toBeCloseTo(lowest, 6);
   });
+});
+
+describe.each([PRIVATE, PUBLIC])('a $kind run with checkpoints.keepBest, on differently quantized bases', (file) => {
+  /** Each island reports the loss of `curve` times its own factor, and the host cannot run the model. */
+  async function keptStep(curve: (runStep: number) => number, shifts: readonly (readonly [string, number])[]) {
+    let simulated: SimulatedRun | undefined;
+    const runStep = (): number => (simulated === undefined ? 0 : runStepOf(simulated.state));
+    const volunteers = [...new Map(shifts)].map(([name, factor]) =>
+      sound(name, {
+        fault: { reports: () => factor * curve(runStep()) },
+        isThere: () =>
+          shifts[Math.min(shifts.length - 1, Math.floor((shifts.length * runStep()) / STEPS))]![0] === name,
+      }),
+    );
+    const { state, isEarlier } = await run({ ...file, keys: { checkpoints: { keepBest: true } } }, volunteers, {
+      isHostAble: false,
+      onSecond(each) {
+        simulated = each;
+      },
+    });
+    return [state.divergence!.best!.runStep, isEarlier];
+  }
+  const [BF16, NF4] = [['bf16', 1] as const, ['nf4', 1.06] as const];
+
+  it.each([[[BF16, NF4]], [[NF4, BF16, NF4]]])('delivers the last model if the loss falls (%j)', async (shifts) => {
+    expect(await keptStep((runStep) => 1 - runStep / 20_000, shifts)).toEqual([STEPS, false]);
+  });
+
+  it.each([[[NF4, BF16]], [[BF16, NF4]], [[NF4, BF16, NF4]]])('finds the minimum of the loss (%j)', async (shifts) => {
+    // A public run needs two evaluators to replace its last model.
+    for (const lowest of [100, 500])
+      expect(await keptStep((runStep) => 1 + Math.abs(runStep - lowest) / 20_000, shifts)).toEqual([
+        lowest,
+        file === PRIVATE,
+      ]);
+  });
+});
+
+it('does not take a failure of the host for a loss that is not finite', async () => {
+  const volunteers = [sound('ada', between(0, 20)), sound('ben', { heldOut: undefined, ...between(20) })];
+  const { isEarlier, warning } = await run(PRIVATE, volunteers, { hostFailures: 1 });
+  expect([isEarlier, warning]).toEqual([false, undefined]);
+});
+
+it('frees the earlier model of version 0.6.0 with the next baseline', async () => {
+  const host = await openHost(await setupOf({ ...PRIVATE, islands: 1 }), () => {});
+  const model = { merges: 1, runStep: 20, loss: 1, accuracy: null };
+  await host.store.pin('earlier', { model, blobs: { weights: 'a'.repeat(64) } });
+  await host.bestModel.saveCandidate(2);
+  await host.bestModel.rankCandidate({ ...model, merges: 2 }, null);
+  expect(await host.store.blobs()).not.toContain('a'.repeat(64));
+  await host.close();
+});
+
+it('says when an island that has left measured its rise', async () => {
+  const bump = sound('cy', { ...between(0, 20), fault: { reports: (_, last) => 1.03 * last }, faultyS: [17, 20] });
+  const outcome = await run(PRIVATE, [sound('ada'), sound('ben'), bump]);
+  const { runStep } = recordsOf(outcome, 'evaluation').findLast(({ second }) => second < 20)!;
+  expect(outcome.warning).toMatch(new RegExp(`at cy \\(\\S+ → \\S+, last measured at step ${runStep}\\)`));
 });
 
 describe('own loops with checkpoints.keepBest', () => {

@@ -20,7 +20,16 @@ import {
 import { advanceIsolation, MAX_LISTED } from './isolation.ts';
 import { declareSpike, isRecovering, rollbacksToBaseline } from './recovery.ts';
 import { isDiscarded, trainingProgressOf } from './rollback.ts';
-import { atBaseline, type PairedScore, pairedWith, recordScores, scoreOf, trainingLossOf } from './scores.ts';
+import {
+  atBaseline,
+  baselineLossOf,
+  linkToBaseline,
+  type PairedScore,
+  pairedWith,
+  recordScores,
+  scoreOf,
+  trainingLossOf,
+} from './scores.ts';
 import type { FaultEvent, HostValidation, ValidatedModel } from './state.ts';
 import { type Ballot, hasRisen, hasRisenClearly, spikeAfter, type Vote, verdictOf } from './verdict.ts';
 
@@ -97,7 +106,11 @@ function judge(tx: Transition, at: HostValidation, result: Result | null, scores
   if (result !== null && verdict !== 'spike' && (savedMerges === merges || merges === 0)) {
     const evaluators = scores.flatMap(({ island }) => (island === HOST ? [] : island)).slice(0, MAX_LISTED);
     const model = { merges, runStep, ...result, evaluators };
-    if (best === undefined || replaces(tx, model, best, votes, verdict === 'better')) advance(tx, model, scores);
+    const excess = best && tx.settings.keepsBest === true ? excessOf(model, best, votes) : undefined;
+    if (excess !== undefined) changeWatch(tx, { excess: { merges, loss: excess } });
+    if (best === undefined || replaces(tx, (excess ?? model.loss - best.loss) < 0, best, votes, verdict === 'better'))
+      advance(tx, model, scores);
+    for (const { island } of scores) linkToBaseline(tx, island);
   }
   const { best: model, fallback = null } = watchOf(tx);
   if (savedMerges === merges && model !== undefined) tx.effect({ kind: 'rank-candidate', model, fallback });
@@ -118,9 +131,29 @@ function judge(tx: Transition, at: HostValidation, result: Result | null, scores
   declareSpike(tx, { runStep, loss: result?.loss ?? null }, { lowest: sinceOf(reporters), passed }, islands);
 }
 
+/**
+ * The amount by which a model's loss exceeds the baseline's. Islands may hold differently quantized bases, so each
+ * evaluator's own change counts, unless the same islands have measured both models or the rise is clear.
+ *
+ * @returns undefined if no evaluator can compare the two
+ */
+function excessOf(model: ValidatedModel, best: ValidatedModel, votes: readonly Vote[]): number | undefined {
+  const [panel, earlier] = [model.evaluators ?? [], best.evaluators ?? []];
+  const isSamePanel = panel.length === earlier.length && panel.every((name) => earlier.includes(name));
+  if (isSamePanel || hasRisenClearly({ last: model, lowest: best })) return model.loss - best.loss;
+  let [sum, total] = [0, 0];
+  for (const { score, tokens } of votes) {
+    const baseline = baselineLossOf(score, best);
+    if (baseline === undefined) continue;
+    sum += tokens * (score.last.loss - baseline);
+    total += tokens;
+  }
+  return total === 0 ? undefined : sum / total;
+}
+
 function replaces(
   tx: Transition,
-  model: ValidatedModel,
+  isLower: boolean,
   best: ValidatedModel,
   votes: readonly Vote[],
   isBetter: boolean,
@@ -136,8 +169,7 @@ function replaces(
   const isNewPanel = votes.every(({ score }) => score.before.merges > best.merges);
   const isFederation = tx.settings.evaluation.own === true || tx.settings.outer.weightByExamples === true;
   if (isOwnData(tx) && (isFederation || !keepsBest || !isNewPanel)) return isBetter;
-  // On common data, the losses that the run reports rank the models, unless the votes contradict them.
-  const isLower = model.loss < best.loss;
+  // On common data, the lower loss wins, unless the votes contradict it.
   return isLower
     ? isBetter || !votes.some(({ score }) => hasRisen(score))
     : isBetter && !keepsBest && blamesIslands(tx);
@@ -146,6 +178,7 @@ function replaces(
 function advance(tx: Transition, model: ValidatedModel, scores: readonly PairedScore[]): void {
   changeWatch(tx, {
     best: model,
+    ...(tx.settings.keepsBest && { excess: { merges: model.merges, loss: 0 } }),
     fallback: blamesIslands(tx) ? fallbackAfter(tx, scores) : unbeatenInitial(tx, model),
   });
   for (const each of scores)

@@ -1,4 +1,5 @@
 import { departureCode } from '../../../protocol/released-sentences.ts';
+import { allIslands } from '../membership/roster.ts';
 import { has } from '../persistent-map.ts';
 import { countTraining } from '../schedule/schedule.ts';
 import { type RunSettings, type RunState, runStepOf } from '../state.ts';
@@ -22,6 +23,7 @@ import {
 } from './conduct.ts';
 import { assignBlame, MAX_LISTED, sharedFault } from './isolation.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from './rollback.ts';
+import { scoreOf } from './scores.ts';
 import type { Blame, Divergence, DivergenceWatch, Rollback, ValidatedModel } from './state.ts';
 import { suspend } from './suspension.ts';
 
@@ -44,7 +46,16 @@ export const failedRecoveries = ({ rollbacks = [], divergence }: RunState): read
 
 function returnToFallback(tx: Transition): void {
   const { fallback } = watchOf(tx);
-  if (fallback !== undefined) changeWatch(tx, { best: fallback, fallback: undefined });
+  if (fallback !== undefined) changeWatch(tx, { best: fallback, fallback: undefined, excess: undefined });
+}
+
+/** Whether the fallback is the initial model, and is still the best one for all islands that have measured the baseline. */
+function prefersInitial(tx: Transition): boolean {
+  const { best, fallback } = watchOf(tx);
+  if (best === undefined || fallback?.merges !== 0) return false;
+  const scores = allIslands(tx.state.islands).flatMap((island) => scoreOf(tx.state, island) ?? []);
+  const voters = scores.filter(({ before }) => before.merges === best.merges);
+  return voters.length > 0 && voters.every(({ lowest }) => lowest.merges === 0);
 }
 
 /**
@@ -98,7 +109,10 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
   // Newcomers cannot end a run that others have trained well.
   const mayBeShared = !best?.merges || failed.some((each) => isProven(tx, each));
   const isShared = mayBeShared && failed.some((each) => areIndependent(each, tx.islandOf(island)));
-  if (isShared && unchecked.every((name) => failedIslands.includes(name))) return declare(sharedFault(tx));
+  if (isShared && unchecked.every((name) => failedIslands.includes(name))) {
+    if (prefersInitial(tx)) returnToFallback(tx);
+    return declare(sharedFault(tx));
+  }
   // A single failure may be chance, and an island that has never trained may be broken.
   const [, last] = conductOf(tx.islandOf(island)).merges ?? [];
   if (unchecked.length === 0 || !(isShared || (last !== undefined && earlier.includes(island)))) return;

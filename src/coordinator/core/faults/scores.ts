@@ -69,6 +69,7 @@ export function pairedWith(
     lowest = last,
     highest = last,
     training,
+    missed,
   } = isPaired ? known : {};
   // A user's own loop may report its training loss on a larger scale, such as a sum over the batch.
   const scale =
@@ -82,6 +83,7 @@ export function pairedWith(
       highest: loss > highest.loss ? last : highest,
       last,
     },
+    ...(missed && { missed }),
     training: latest === undefined ? training : { losses: [latest, training?.losses[0] ?? latest], scale },
   };
   const tokens = common.reduce((sum, part) => sum + parts[part]![1], 0);
@@ -104,6 +106,20 @@ function sinceBaseline(tx: Transition, paired: PairedScore | undefined): PairedS
   if (settings.keepsBest !== true || !validatesOwnData(settings)) return paired;
   const canCompare = trainingIslands(state).some((island) => scoreOf(state, island)?.before.merges === merges);
   return canCompare ? { ...paired, score: atBaseline(paired) } : paired;
+}
+
+/** An evaluator's loss for the baseline, on its own scale. */
+export const baselineLossOf = ({ before, missed }: Score, best: ValidatedModel): number | undefined =>
+  [before, missed].find((each) => each?.merges === best.merges)?.loss;
+
+/** An evaluator that has missed the baseline continues the comparison where the others have left it. */
+export function linkToBaseline(tx: Transition, island: string): void {
+  const { best, excess } = watchOf(tx);
+  if (tx.settings.keepsBest !== true || tx.settings.evaluation.hasReference || best === undefined) return;
+  const score = scoreOf(tx.state, tx.islandOf(island));
+  if (score === undefined || score.last.loss >= MAX_LOSS || baselineLossOf(score, best) !== undefined) return;
+  const loss = score.last.loss - (excess?.loss ?? (tx.state.lastLoss ?? best.loss) - best.loss);
+  changeConduct(tx, island, { score: { ...score, missed: { merges: best.merges, loss } } });
 }
 
 export const trainingLossOf = ({ progress }: Island): number | undefined =>
@@ -153,4 +169,5 @@ export function recordArrivalScore(tx: Transition, answer: IndexedAnswer): void 
   const earlier = Math.abs(change - 1) > TOLERANCE ? undefined : known;
   const paired = result && sinceBaseline(tx, pairedWith(tx.settings, island.name, earlier, result));
   changeConduct(tx, island.name, { arrival: undefined, ...(paired && { score: paired.score }) });
+  if (paired) linkToBaseline(tx, island.name);
 }

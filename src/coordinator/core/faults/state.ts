@@ -32,9 +32,11 @@ export type PartLosses = Readonly<Record<number, readonly [lossSum: number, toke
 export interface Score {
   /** Its result for the baseline, or else for the first later model that it has measured. */
   readonly before: { readonly merges: number; readonly loss: number; readonly parts: PartLosses };
+  /** With `checkpoints.keepBest`: the loss that it would have measured for a baseline that it has missed. */
+  readonly missed?: Pick<ValidatedModel, 'merges' | 'loss'> | undefined;
   readonly first: Pick<ValidatedModel, 'loss' | 'accuracy'>;
   readonly lowest: Pick<ValidatedModel, 'merges' | 'runStep' | 'loss' | 'accuracy'>;
-  readonly last: Pick<ValidatedModel, 'merges' | 'loss' | 'accuracy'>;
+  readonly last: Pick<ValidatedModel, 'merges' | 'runStep' | 'loss' | 'accuracy'>;
   /** The merge count of the last model in which it has found no clear rise. */
   readonly passedMerges: number;
   readonly highest: Pick<ValidatedModel, 'runStep' | 'loss'>;
@@ -115,6 +117,8 @@ export interface DivergenceWatch {
   readonly best?: ValidatedModel | undefined;
   /** An earlier baseline, while `best` rests on one new evaluator or a split vote, or is worse than the initial model. */
   readonly fallback?: ValidatedModel | undefined;
+  /** With `checkpoints.keepBest`: the amount by which the loss of the last compared model exceeds the baseline's. */
+  readonly excess?: Pick<ValidatedModel, 'merges' | 'loss'> | undefined;
   /** The host's results on a federation's reference validation set. */
   readonly hostScore?: Score | undefined;
   /** The consecutive validations with a spike, since it began or last made progress toward recovery. */

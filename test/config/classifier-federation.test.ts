@@ -27,3 +27,27 @@ it.each([{ inner: { rate: 0.001 } }, { inner: { optimizer: 'adamw' } }, { outer:
     expect(notices).toContainEqual(expect.stringContaining('turns off the default FedAdam'));
   },
 );
+
+const pooled = (islands, steps = 600) =>
+  resolve(
+    {
+      name: 'pooled',
+      model: { base: './base', lora: {} },
+      islands,
+      stop: { steps },
+      data: { table: ['a.csv'], target: ['label'] },
+    },
+    { data: { training: 400, validation: 40, targets: { perStep: 16, perEpoch: 400 } } },
+  ).job;
+
+it.each([
+  [1, 0.001],
+  [3, 0.0017],
+  [16, 0.002],
+])('gives %i islands that share the data a learning rate of %f', (islands, rate) => {
+  expect(pooled(islands).inner.rate).toBe(rate);
+});
+
+it('merges a lone island every ten steps, but at least six times', () => {
+  expect([75, 24].map((steps) => pooled(1, steps).outer.innerSteps)).toEqual([10, 4]);
+});

@@ -1,11 +1,22 @@
 import { globSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { readDurations, shards, startOrder, totalSeconds, updated } from '../../scripts/test/durations.ts';
+import {
+  readCpuSeconds,
+  readDurations,
+  SHARED,
+  shards,
+  startOrder,
+  totalSeconds,
+  updated,
+} from '../../scripts/test/durations.ts';
 import { References, ROOT, repositoryFiles } from '../../scripts/test/references.ts';
 import { parseRequest, select } from '../../scripts/test/selection.ts';
 import { MOSTLY_WAITING } from '../../scripts/test/test-files.ts';
 import { JOURNEYS, MAX_FAST_SECONDS, programsOf, testFiles, tierOf } from '../../scripts/test/tiers.ts';
+
+/** The CPU time that both tiers may take, in the unit of cpu-seconds.json. */
+const MAX_CPU_SECONDS = 3_100;
 
 const files = repositoryFiles();
 const repository = { files, references: new References(files), durations: readDurations() };
@@ -24,6 +35,16 @@ describe('the tiers of this repository', () => {
   it('have no duration of a file that is gone', () => {
     const gone = [...repository.durations.keys()].filter((file) => !files.includes(file));
     expect(gone, 'Remove these from scripts/test/durations.json').toEqual([]);
+  });
+
+  it('have a CPU time for each file, and for no other', () => {
+    const remedy = '`npm test -- --record FILE` adds a file, and removes those that are gone';
+    expect([...readCpuSeconds().keys()].toSorted(), remedy).toEqual([...fast, ...integration, ...SHARED].toSorted());
+  });
+
+  it('stay within their CPU time', () => {
+    const seconds = totalSeconds([...fast, ...integration, ...SHARED], readCpuSeconds());
+    expect(seconds, 'Make tests cheaper, and record them again').toBeLessThanOrEqual(MAX_CPU_SECONDS);
   });
 
   it('run every journey in `npm test`', () => {
@@ -88,6 +109,11 @@ describe('recording durations', () => {
     expect(Object.fromEntries(result)).toEqual({ '0.test.ts': 1.2, '1.test.ts': 12 });
   });
 
+  it("scales a few files by the machine's speed if that is known, and many by their median", () => {
+    expect(updated(all(12), new Map([['0.test.ts', 4]]), names, 0.5).get('0.test.ts')).toBe(2);
+    expect(updated(all(12), all(4), names, 0.5)).toEqual(all(12));
+  });
+
   it('balances shards, also of files without a duration', () => {
     const durations = new Map(Object.entries({ a: 2, b: 7, c: 3, d: 2 }));
     expect(shards([...durations.keys()], 2, durations)).toEqual([['b'], ['c', 'a', 'd']]);
@@ -137,6 +163,7 @@ describe('the command line', () => {
     ['--changed HEAD~2', /--since/],
     ['--changed --since no-such-branch', /no revision no-such-branch/],
     ['--record -t name', /whole files/],
+    ['--record --prefetch', /installers/],
     ['--prefetch --integration', /without paths/],
     ['--prefetch test/outer', /without paths/],
     ['--quick --integration', /different suites/],

@@ -15,6 +15,7 @@ import heliotrope
 from heliotrope import HelioError
 from heliotrope.builtin.schedule import schedule_factor
 from heliotrope.program.keywords import _table, translate
+from heliotrope.program.models import LoadedModel
 from tests.hosts import HELIOTROPE, ROOT, needs_host
 
 peft = pytest.importorskip("peft")
@@ -141,16 +142,33 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
     assert result.metrics["train_loss"] == pytest.approx(torch.tensor(len(tokenizer)).log().item(), abs=0.3)
     assert peft.LoraConfig.from_pretrained("out").lora_alpha == 8
     ids = result.tokenizer("After 3", return_tensors="pt").input_ids
-    base, trained = model.unload(), result.merge_and_unload()(ids).logits
+    trained = result.merge_and_unload()(ids).logits
+    torch.testing.assert_close(model(ids).logits, trained, atol=1e-4, rtol=0)
+    model.save_pretrained("own")
+    base = model.unload()
     assert not torch.allclose(base(ids).logits, trained, atol=1e-3)
     load = transformers.AutoModelForCausalLM.from_pretrained
     for each in (
         peft.PeftModel.from_pretrained(base, "out"),
         load("out"),
+        peft.PeftModel.from_pretrained(load(next(Path("runs/.models").iterdir())), "own"),
         load(result.save_model(merge=True)),
     ):
         torch.testing.assert_close(each(ids).logits, trained, atol=1e-4, rtol=0)
     torch.testing.assert_close(load(result.save_model())(ids).logits, trained)
+
+    plain = transformers.LlamaForCausalLM(config)
+    before = plain(ids).logits
+    data = [{"text": f"After {n}"} for n in range(40)]
+    result = heliotrope.train(model=plain, processing_class=tokenizer, data=data, max_steps=4, r=4)
+    assert not torch.allclose(plain(ids).logits, before, atol=1e-3)
+    assert isinstance(result.model, peft.PeftModel)
+    for each in (plain, result.model.merge_and_unload()):
+        torch.testing.assert_close(each(ids).logits, load(result)(ids).logits, atol=1e-4, rtol=0)
+    with pytest.warns(UserWarning, match="NOT trained: the trained model has other layers"):
+        result._update(LoadedModel(transformers.LlamaModel(config), tokenizer))
+    with pytest.warns(UserWarning, match="stays untrained"):
+        translate("serve", None, {"model": plain, "processing_class": tokenizer})
 
 
 def test_a_typical_script_of_trl_is_translated() -> None:

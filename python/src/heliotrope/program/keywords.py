@@ -251,6 +251,8 @@ class _Translation:
             self._own["model"] = loaded = LoadedModel(model, self._processor)
             if problem := loaded.problem():
                 self._problems.append(f"model: {problem}")
+            if self._function != "train":
+                self._notices.append("model: This object stays untrained. Use `model = run.wait().model`.")
             if is_from(model, "peft") and not self._has_lora_config:
                 self._take_config("peft_config", model.active_peft_config)
         elif self._processor is not None:

@@ -71,6 +71,29 @@ class LoadedModel:
             raise explain_os_error(error, f"write the model to {folder}") from error
         return target
 
+    def take_adapter(self, folder: Path) -> None:
+        """Replaces a PeftModel's adapter, because keywords may have changed its rank, scale or layers."""
+        name, base = self.model.active_adapter, self.model.active_peft_config.base_model_name_or_path
+        self.model.delete_adapter(name)
+        self.model.load_adapter(str(folder), name, is_trainable=True)
+        self.model.set_adapter(name)
+        self.model.peft_config[name].base_model_name_or_path = base
+
+    def take_weights(self, trained: Any) -> None:
+        """:raises ValueError: before anything is changed, if the weights do not fit"""
+        if _layout_of(trained) != _layout_of(self.model):
+            raise ValueError("the trained model has other layers, or the object is offloaded")
+        self.model.load_state_dict(trained.state_dict())
+        for name in ("id2label", "label2id", "problem_type"):
+            setattr(self.model.config, name, getattr(trained.config, name, None))
+        if self.model.can_generate():
+            self.model.generation_config.eos_token_id = trained.generation_config.eos_token_id
+
+
+def _layout_of(model: Any) -> dict[str, Any]:
+    """Tied parameters are listed once."""
+    return {name: (each.shape, each.is_meta) for name, each in model.named_parameters()}
+
 
 def library(name: str) -> Any:
     """Imports on demand, because most callers need neither transformers nor PEFT."""

@@ -51,6 +51,16 @@ class Progress:
             stream.flush()
 
 
+class Silence(Progress):
+    """For a command that the caller has not asked for."""
+
+    def __init__(self) -> None:
+        self.draws_in_terminal, self._display, self._bar = False, None, ""
+
+    def say(self, line: str) -> None:
+        pass
+
+
 def _is_terminal() -> bool:
     is_plain = os.environ.get("NO_COLOR") or os.environ.get("CI") or os.environ.get("TERM") == "dumb"
     return not is_plain and sys.stderr is not None and not sys.stderr.closed and sys.stderr.isatty()

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import os
-from collections.abc import Mapping
+import tempfile
+import warnings
+from collections.abc import Iterator, Mapping
+from importlib.util import find_spec
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Literal
@@ -13,9 +17,11 @@ from typing import TYPE_CHECKING, Any, Literal
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import PathName, option_words
 from heliotrope.program.callbacks import log_of
-from heliotrope.program.models import config_of, library
+from heliotrope.program.models import LoadedModel, config_of, library
 from heliotrope.program.prediction import predictions_of
 from heliotrope.program.process import Process, run
+from heliotrope.program.progress import Silence
+from heliotrope.program.records import is_from
 
 Format = Literal["transformers", "peft", "gguf", "onnx"]
 
@@ -67,7 +73,47 @@ class Result(os.PathLike[str]):
 
     @functools.cached_property
     def model(self) -> Any:
-        """The transformers model."""
+        """For LoRA, a PeftModel."""
+        with self._adapter() as adapter:
+            if adapter is None:
+                return self._whole()
+            config = _json_of(adapter / "adapter_config.json")
+            base = library("transformers").AutoModelForCausalLM.from_pretrained(
+                config["base_model_name_or_path"], revision=config.get("revision")
+            )
+            return library("peft").PeftModel.from_pretrained(base, str(adapter))
+
+    @contextlib.contextmanager
+    def _adapter(self) -> Iterator[Path | None]:
+        """The adapter that `save_model` writes. None if only whole weights load as the trained model."""
+        if not (self.folder / "adapter").is_dir() or find_spec("peft") is None:
+            yield None
+            return
+        with tempfile.TemporaryDirectory(dir=self.folder, ignore_cleanup_errors=True) as scratch:
+            out = Path(scratch, "model")
+            words = option_words({"format": "peft", "save_model": out})
+            run(["export", str(self.folder), *words], progress=Silence())
+            yield out if (out / "adapter_config.json").exists() else None
+
+    def _update(self, loaded: LoadedModel) -> None:
+        """Puts the trained weights into the caller's object, as a Trainer does."""
+        try:
+            if not is_from(loaded.model, "peft"):
+                return loaded.take_weights(self._whole())
+            with self._adapter() as adapter:
+                if adapter is None:
+                    raise ValueError("the result is a whole model, not an adapter")
+                loaded.take_adapter(adapter)
+            vars(self)["model"] = loaded.model
+        # The caller must still get the result of the run.
+        except Exception as error:
+            warnings.warn(
+                f"The object that was passed as `model=` is NOT trained: {str(error).rstrip('.')}. "
+                "Use `model = result.model`, where `result` is what heliotrope.train has returned.",
+                stacklevel=3,
+            )
+
+    def _whole(self) -> Any:
         transformers = library("transformers")
         name = (config_of(self.folder).get("architectures") or ["AutoModel"])[0]
         return getattr(transformers, name, transformers.AutoModel).from_pretrained(str(self))
@@ -78,8 +124,8 @@ class Result(os.PathLike[str]):
         return library("transformers").AutoTokenizer.from_pretrained(str(self))
 
     def merge_and_unload(self) -> Any:
-        """As `model`."""
-        return self.model
+        """The whole model."""
+        return self._whole()
 
     @property
     def global_step(self) -> int:

@@ -9,6 +9,7 @@ from typing import Any
 from heliotrope.program.arguments import Options, PathName, Settings, call_of, runs_folder
 from heliotrope.program.callbacks import Callbacks
 from heliotrope.program.keywords import translate
+from heliotrope.program.models import LoadedModel
 from heliotrope.program.process import Process
 from heliotrope.program.result import Result, finished, resume_hint
 
@@ -65,6 +66,8 @@ def train(
     result._defaults = given.outputs
     if "output_dir" in given.outputs:
         result.save_model()
+    if isinstance(given.keys.get("model"), LoadedModel):
+        result._update(given.keys["model"])
     return result
 
 

@@ -202,8 +202,8 @@ export interface RunState {
   readonly lastLossMerges: number;
   /** In an open run: the first islands that have measured `lastLoss`, and whether two agree on each part. */
   readonly lastValidation?: { readonly evaluators: readonly string[]; readonly isCrossChecked: boolean } | undefined;
-  /** For early stopping: the best loss, and the number of validations since. */
-  readonly lowest?: { readonly loss: number; readonly validations: number } | undefined;
+  /** For early stopping: the best loss, the base formats on which it was measured, and the number of validations since. */
+  readonly lowest?: { readonly loss: number; readonly validations: number; readonly formats?: string } | undefined;
   readonly divergence?: DivergenceWatch;
   readonly rl?: RlState;
   readonly handOver?: HandOverState | undefined;

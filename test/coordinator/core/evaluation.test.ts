@@ -103,6 +103,18 @@ describe('an evaluation', () => {
     expect(losses(w)).toEqual([3, 3, 3, 3]);
   });
 
+  it('does not stop early because islands with a quantized base take over the validation', () => {
+    const settings = settingsFor({}, { stop: { patience: 2 }, evaluation: { everyMerges: 1, parts: 1 } });
+    const w = world({}, { settings, islands: 3 });
+    const dispatch = w.dispatch.bind(w);
+    w.dispatch = (event) => {
+      if (event.kind !== 'evaluated') return dispatch(event);
+      const [format, factor] = w.runStep < 20 ? ['none', 1] : ['nf4', 1.06];
+      dispatch({ ...event, base: { format }, lossSum: event.lossSum * factor * (1 - w.runStep / 1_000) });
+    };
+    expect(w.run().runStep).toBe(50);
+  });
+
   it('averages over the non-empty parts', () => {
     const w = world({}, { partTokens: [100, 100, 0, 0] }).run();
     expect(w.end?.status).toBe('finished');

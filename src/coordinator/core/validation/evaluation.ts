@@ -265,7 +265,7 @@ function conclude(tx: Transition): void {
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
     ...(tx.state.checkpoint?.thenStop === true || !mayStopRun(tx)
       ? {}
-      : { lowest: lowestAfter(hasOtherSites ? undefined : tx.state.lowest, robustLoss) }),
+      : { lowest: lowestAfter(hasOtherSites ? undefined : tx.state.lowest, robustLoss, parts) }),
     ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
@@ -311,10 +311,20 @@ function basesOf(parts: readonly EvaluationPart[]): { readonly bases?: readonly 
   return { bases: [...new Map(bases.map((base) => [JSON.stringify(base), base])).values()].slice(0, MAX_BASES) };
 }
 
-const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunState['lowest']> =>
-  lowest === undefined || loss < lowest.loss
-    ? { loss, validations: 0 }
+/** Quantizing the base shifts the loss by more than late training does, so other formats start a new comparison. */
+function lowestAfter(
+  lowest: RunState['lowest'],
+  loss: number,
+  parts: readonly EvaluationPart[],
+): NonNullable<RunState['lowest']> {
+  const formats = parts
+    .flatMap((part) => acceptedAnswer(part).base?.format ?? [])
+    .toSorted()
+    .join();
+  return lowest === undefined || loss < lowest.loss || (lowest.formats ?? formats) !== formats
+    ? { loss, validations: 0, ...(formats !== '' && { formats }) }
     : { ...lowest, validations: lowest.validations + 1 };
+}
 
 function giveUp(tx: Transition, evaluation: Evaluation, reason: string): void {
   const { label, runStep } = evaluation;

@@ -16,6 +16,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const serve = (port: string) => start(['serve', '--port', port, '--data-root', data], folder);
   const first = serve('0');
   await first.said(/on 127\.0\.0\.1:\d+/);
+  await first.said('heliotrope chat RUN --serve');
   const port = /on 127\.0\.0\.1:(\d+)/.exec(first.stderr())![1]!;
 
   const submitted = await run(['run', 'submit', file, '--json'], folder);

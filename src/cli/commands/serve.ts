@@ -332,6 +332,7 @@ export async function serveMany(
         ? 'to let runs read data that are already on this machine, restart with --data-root FOLDER'
         : 'submit one: heliotrope runs submit RUN.yaml',
     );
+  if (community === undefined) tell('to serve a trained model to OpenAI clients instead: heliotrope chat RUN --serve');
   if (options.withMarket === true) announceMarket(host, context);
   await resumed;
   await untilAborted(signal);

@@ -7,7 +7,7 @@ import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { editDistance } from '../../src/formats/yaml-document.ts';
 import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
-import { COMMANDS } from '../../src/util/command-prefix.ts';
+import { COMMANDS, withShippedPaths } from '../../src/util/command-prefix.ts';
 import { ERROR_CODES } from '../../src/util/errors.ts';
 import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/util/format.ts';
 
@@ -197,4 +197,9 @@ it.each([
   [4e9, '4 GWh', '4000 tCO2e'],
 ])('energy and emissions are formatted with a suitable unit: %s', (value, wh, g) => {
   expect([watthours(value), gramsCO2e(value)]).toEqual([wh, g]);
+});
+
+it('an installed copy names its manual by absolute path', () => {
+  const text = withShippedPaths('See docs/guides/rl.md#rewards, not my/docs/guides/rl.md.', false);
+  expect(text).toBe(`See ${path.resolve('docs/guides/rl.md')}#rewards, not my/docs/guides/rl.md.`);
 });

@@ -201,10 +201,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       name: 'logging_steps',
       note: 'Every merge is logged in metrics.jsonl and to reportTo.',
       rule: {
+        combined: 'A whole number, in `train`',
         approximate: {
           patterns: { '[\\d.]+': {} },
-          others: 'Any number',
-          warning: 'The loss is logged in metrics.jsonl at every merge. To choose those steps, set outer.innerSteps.',
+          others: 'others',
+          warning: 'It is not used. The loss is logged in metrics.jsonl at every merge.',
         },
         why: 'It is not a number.',
         instead: 'logging_steps=10',
@@ -250,7 +251,14 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     {
       name: 'packing',
       note: 'Records stay whole, unpadded. data.packing differs: it cuts records into windows.',
-      rule: orDropped('true', only('Records stay whole, so a step has fewer than in TRL.', 'packing=False', 'false')),
+      rule: orDropped(
+        'true',
+        only(
+          'Records stay whole, so a step has fewer of them than in TRL, and an epoch has more steps.',
+          'packing=False',
+          'false',
+        ),
+      ),
     },
     { name: 'dataset_text_field', key: 'data.field', rule: SAME_IF_SET },
     { name: 'chat_template_path', key: 'tokenizer.chatTemplate', rule: SAME },
@@ -316,7 +324,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     {
       name: 'lora_dropout',
       note: 'Adapters have no dropout of their own; inner.dropout applies to the model.',
-      rule: orDropped('0\\.\\d+', only('Adapters have no dropout.', 'lora_dropout=0', '0', '0.0')),
+      rule: orDropped('0\\.\\d+', only('Adapters train without dropout.', 'lora_dropout=0', '0', '0.0')),
     },
     {
       name: 'use_rslora',

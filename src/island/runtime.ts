@@ -203,7 +203,7 @@ export class IslandSession {
       for (const feature of this.#features) feature.onStep?.(result.tokens, stepMs, result);
       this.#isThrottled = this.#stepDelayMs > 0;
       if (source?.countsTowardRound !== false) await this.#dispatch({ kind: 'stepped', tokens: result.tokens, stepMs });
-      if (counters.isReportDue) this.#context.reportProgress();
+      if (counters.isReportDue(this.#context.state.place)) this.#context.reportProgress();
       isQueued = result.isNextQueued === true;
       startMs = endMs;
     } while (isQueued);

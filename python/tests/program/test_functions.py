@@ -95,6 +95,22 @@ def test_an_interrupt_stops_training_with_a_checkpoint(
     assert (Path(result), str(result)) == (folder, str(folder))
 
 
+def test_a_finished_run_resumes_with_more_steps_or_epochs() -> None:
+    small = {**SMALL_RUN, "islands": 1, "sample": {"tokens": 1}}
+    del small["stop"]
+    first = heliotrope.train(small, max_steps=15, logging_steps=7)
+    assert {7, 14} <= {each["step"] for each in first.state.log_history if "loss" in each}
+    with pytest.raises(heliotrope.HelioError, match=r"for 15 steps.*Remove `resume_from_checkpoint=`"):
+        heliotrope.train(small, max_steps=9, resume_from_checkpoint=True)
+    with pytest.raises(heliotrope.HelioError, match=r"^max_steps is -5: .* in /.*run\.schema\.json"):
+        heliotrope.train(small, max_steps=-5)
+    longer = heliotrope.train(small, max_steps=25, resume_from_checkpoint=True).summary
+    assert (longer["steps"], longer["startedAt"]) == (25, first.summary["startedAt"])
+    epochs = 2 * longer["work"]["epochs"]
+    last = heliotrope.train(small, num_train_epochs=epochs, resume_from_checkpoint=True).summary
+    assert (last["steps"], last["startedAt"]) == (pytest.approx(50, abs=2), longer["startedAt"])
+
+
 def test_a_table_in_memory_trains_the_tokens_of_its_file() -> None:
     """test_records.py shows that every form in memory is stored alike."""
     pandas = pytest.importorskip("pandas")

@@ -6,6 +6,7 @@ import json
 import pkgutil
 import re
 import subprocess
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -193,8 +194,7 @@ def test_a_typical_script_of_trl_is_translated() -> None:
         seed=3,
     )
     lora = peft.LoraConfig(r=16, lora_alpha=32, target_modules=["v_proj", "q_proj"], task_type="CAUSAL_LM")
-    with pytest.warns(UserWarning, match="logging_steps=5: The loss is logged"):
-        keys = keys_of(eval_dataset="b.txt", train_dataset="a.txt", args=args, peft_config=lora, r=4, seed=9)
+    keys = keys_of(eval_dataset="b.txt", train_dataset="a.txt", args=args, peft_config=lora, r=4, seed=9)
     assert next(iter(keys)) == "data"
     assert keys == {
         "data": "a.txt",
@@ -249,6 +249,20 @@ console.log(JSON.stringify(JSON.parse(process.argv[2]).map((keys) => {
                 assert ours == pytest.approx(theirs)
 
 
+def test_one_notice_lists_the_unset_defaults_that_differ_from_those_of_trl() -> None:
+    def remedies(**keywords: Any) -> list[str]:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            keys_of(model="a", **keywords)
+        return re.findall(r"`(\w+)=", "".join(str(each.message) for each in caught))
+
+    assert remedies(data="a.txt", lr=0.1, epochs=2, seed=1) == []
+    assert remedies(train_dataset="a.txt", learning_rate=0.1, r=4) == [
+        *("lr_scheduler_type", "eval_dataset", "load_best_model_at_end")
+    ]
+    assert remedies(args=trl.SFTConfig(use_cpu=True)) == ["eval_dataset"]
+
+
 def test_a_callback_that_needs_the_model_is_refused_by_its_hook() -> None:
     hooks = {"on_log": print, "on_step_end": print}
     (problem,) = problems_of(callbacks=[type("Mine", (transformers.TrainerCallback,), hooks)()])
@@ -294,6 +308,7 @@ def test_one_error_lists_every_argument_by_name() -> None:
         *("train_dataset", "trian_dataset", "use_dora"),
     ]
     assert "trian_dataset: There is no such setting. Did you mean `train_dataset=`?" in problems
+    assert str(ROOT / "docs/guides/pytorch.md") in "".join(problems)
     assert "hf_secret" not in "".join(problems)
     assert problems_of(peft_config=peft.IA3Config())[0].endswith("Pass a LoraConfig or a dictionary.")
 

@@ -61,13 +61,7 @@ import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { withStages } from '../live/stages.ts';
 import { TrainingDisplay } from '../live/training-display.ts';
 import type { OnMarket } from '../market/train.ts';
-import {
-  commandHash,
-  isInterrupted,
-  offerToResume,
-  requireInterrupted,
-  storeCommandHash,
-} from '../train/resume-offer.ts';
+import { commandHash, isInterrupted, offerToResume, resumeSame, storeCommandHash } from '../train/resume-offer.ts';
 
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
@@ -81,6 +75,8 @@ export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'i
   readonly verbose?: boolean;
   /** Resumes the run that the same settings left unfinished. It is `resume=True` in Python. */
   readonly resumeSame?: boolean;
+  /** `logging_steps` of transformers. */
+  readonly logEvery?: number | string;
   /** Receives a copy of the trained model. It is TRL's `--output_dir`. */
   readonly outputDir?: string;
   /** A folder that is only checked, because Python saves the model there itself. */
@@ -120,6 +116,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     )
     .option('--dry-run', 'only estimate memory, network traffic, time and energy')
     .addOption(exitOnStdinCloseOption().hideHelp())
+    .addOption(new Option('--log-every <steps>').hideHelp())
     .addOption(new Option('--resume-same').conflicts(['resume', 'on']).hideHelp())
     .addOption(new Option('--check-output-dir <folder>').hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
@@ -187,7 +184,9 @@ async function trainHere(
   // A script may have a terminal too, and must not wait for an answer.
   const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
   const offered = hash === undefined || ask === undefined ? undefined : await offerToResume(runFile, hash, runs, ask);
-  const resume = hash !== undefined && options.resumeSame === true ? requireInterrupted(hash, runs) : offered;
+  const resume = hash !== undefined && options.resumeSame === true ? resumeSame(runFile, hash, runs) : offered;
+  // The islands inherit it.
+  if (options.logEvery !== undefined) process.env.HELIOTROPE_LOGGING_STEPS = String(options.logEvery);
   const signal = stopSignalFor(options);
   const { summary, folder } = await (resume === undefined
     ? trainLocally(file, options, { ...context, runFile }, signal, (made) => hash && storeCommandHash(made, hash))

@@ -192,9 +192,12 @@ class Translator {
   #takeControl(): void {
     const isTrain = this.#around.command === 'train';
     if (this.#take('use_cpu')?.value === true && isTrain) this.#options.device = 'cpu';
+    const isLocal = isTrain && this.#around.options.on === undefined;
+    if (isLocal && /^[1-9]\d*$/.test(String(this.#given.get('logging_steps')?.value)))
+      this.#options.logEvery = this.#take('logging_steps')!.value;
     const resume = this.#take('resume_from_checkpoint');
     if (resume === undefined || resume.value === false) return;
-    if (resume.value === true && isTrain && this.#around.options.on === undefined) this.#options.resumeSame = true;
+    if (resume.value === true && isLocal) this.#options.resumeSame = true;
     else this.#refuse(resume, foreignSetting(resume.name)!.note!);
   }
 

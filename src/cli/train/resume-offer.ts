@@ -2,12 +2,13 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { parseDocument } from 'yaml';
 import type { LocalTraining } from '../../api/train.ts';
 import { readDocument } from '../../config/overrides.ts';
 import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import { newestRuns } from '../../run-folder/run-folder.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
-import { readStoredSummary } from '../../run-folder/summary-file.ts';
+import { isReportedFinished, readStoredSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -18,14 +19,18 @@ const hashFileIn = (folder: string): string => path.join(folder, 'command.sha256
 
 /**
  * Identifies what a command asks to train. The stored run.yaml cannot, because it does not tell a default from a
- * written value.
+ * written value. The second line leaves out the run's length.
  *
  * @param folder the base of the run file's relative paths
  */
-export const commandHash = (file: RunFileSource, folder: string, { islands, homes, torch }: LocalTraining): string =>
-  createHash('sha256')
-    .update(JSON.stringify([folder, readDocument(file), islands, homes, torch], withSortedKeys))
-    .digest('hex');
+export function commandHash(file: RunFileSource, folder: string, { islands, homes, torch }: LocalTraining): string {
+  const document = readDocument(file);
+  const stop = { ...Object(document.stop), epochs: undefined, steps: undefined, totalSteps: undefined };
+  return [document, { ...document, stop }]
+    .map((each) => JSON.stringify([folder, each, islands, homes, torch], withSortedKeys))
+    .map((text) => createHash('sha256').update(text).digest('hex'))
+    .join('\n');
+}
 
 const withSortedKeys = (_: string, value: unknown): unknown =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
@@ -42,14 +47,47 @@ export const isInterrupted = (folder: string): boolean =>
   (unlessDamaged(() => readStoredSummary(folder))?.status ?? 'interrupted') === 'interrupted' &&
   !isHosted(folder);
 
-const wasLeftBy = (hash: string, folder: string): boolean =>
-  orUndefined(() => readFileSync(hashFileIn(folder), 'utf8').trim()) === hash && isInterrupted(folder);
+const sharesLine = (line: number, hash: string, folder: string): boolean =>
+  orUndefined(() => readFileSync(hashFileIn(folder), 'utf8').split('\n')[line]) === hash.split('\n')[line];
 
-/** The newest run that the same command left unfinished. @throws HelioError HELIO-1005 if there is none */
-export function requireInterrupted(hash: string, runs: string): string {
+const wasLeftBy = (hash: string, folder: string): boolean => sharesLine(0, hash, folder) && isInterrupted(folder);
+
+/** Gives a stored run the length that `file` asks for. @throws HelioError HELIO-1005 if that leaves nothing to train */
+function extend(folder: string, file: RunFileSource, hash: string): void {
+  const { epochs, steps, totalSteps }: Partial<Record<string, number>> = Object(readDocument(file).stop);
+  const done = unlessDamaged(() => readStoredSummary(folder));
+  const storedFile = path.join(folder, 'run.yaml');
+  const stored = parseDocument(readFileSync(storedFile, 'utf8'));
+  const wanted = steps ?? Math.ceil((totalSteps ?? 0) / Number(stored.get('islands')));
+  const isLonger = epochs === undefined ? wanted > (done?.steps ?? 0) : epochs > (done?.work?.epochs ?? 0);
+  if (!isLonger || sharesLine(0, hash, folder))
+    throw new HelioError(
+      'HELIO-1005',
+      `${folder} has these settings, and has already trained for ${done?.steps ?? 0} steps.`,
+      'To train it longer, ask for more epochs or steps. Remove --resume to start a new run.',
+    );
+  stored.setIn(['stop', epochs === undefined ? 'steps' : 'epochs'], epochs ?? wanted);
+  if (epochs === undefined) stored.deleteIn(['stop', 'epochs']);
+  writeFileAtomic(storedFile, stored.toString());
+  storeCommandHash(folder, hash);
+}
+
+/**
+ * The newest run that the same command left unfinished, or else that differs only in its length and is then extended.
+ * @throws HelioError HELIO-1005 if there is none
+ */
+export function resumeSame(file: RunFileSource, hash: string, runs: string): string {
   const folders = newestRuns(runs).map((name) => path.join(runs, name));
   const same = folders.find((folder) => wasLeftBy(hash, folder));
   if (same !== undefined) return same;
+  const shorter = folders.find(
+    (folder) =>
+      sharesLine(1, hash, folder) && (isInterrupted(folder) || (isReportedFinished(folder) && !isHosted(folder))),
+  );
+  if (shorter !== undefined) {
+    extend(shorter, file, hash);
+    return shorter;
+  }
   const other = folders.find(isInterrupted);
   throw new HelioError(
     'HELIO-1005',

@@ -79,6 +79,8 @@ export interface IslandPlatform {
   /** The island's type. The coordinator gives a browser tab a longer heartbeat timeout than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
+  /** Progress is also reported at the multiples of this step. */
+  readonly loggingSteps?: number;
   nowMs(): number;
   cpuS(): number;
   peakMemoryBytes(): number;

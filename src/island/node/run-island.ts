@@ -272,6 +272,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     nowMs: () => performance.now(),
     cpuS: totalCpuS,
     peakMemoryBytes: totalPeakMemoryBytes,
+    loggingSteps: Number(process.env.HELIOTROPE_LOGGING_STEPS) || Infinity,
     trace: (span) => trace?.add(span),
     say: options.log,
   };

@@ -35,9 +35,19 @@ def find_program(purpose: str) -> list[str]:
         raise HelioError(
             "HELIO-1006",
             f"{purpose} needs the command `{named or 'heliotrope'}`, which was not found.",
-            "Install it (docs/start/install.md), or set HELIOTROPE_COMMAND.",
+            with_shipped_paths("Install it (docs/start/install.md), or set HELIOTROPE_COMMAND."),
         )
     return words
+
+
+def with_shipped_paths(text: str) -> str:
+    """Makes the paths of manual pages and schemas absolute, because they are inside the package."""
+
+    def rewrite(match: re.Match[str]) -> str:
+        files = (folder / match[0] for folder, _ in _PLACES)
+        return str(next(filter(Path.is_file, files), match[0]))
+
+    return re.sub(r"(?<![\w/\\.-])(docs/\w+/[\w-]+\.md|schema/\w+\.schema\.json)", rewrite, text)
 
 
 def _own_program() -> list[str] | None:

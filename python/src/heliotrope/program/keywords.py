@@ -22,6 +22,7 @@ from typing import Any
 from heliotrope.errors import HelioError
 from heliotrope.program.arguments import UNSUPPORTED_OPTIONS, Settings, leaves_of
 from heliotrope.program.callbacks import problem_of
+from heliotrope.program.command import with_shipped_paths
 from heliotrope.program.data import DATA_KEYS
 from heliotrope.program.formatting import formatted
 from heliotrope.program.models import LoadedModel, config_of, library, tokenizer_changes
@@ -42,6 +43,15 @@ _METHODS: Mapping[str, Mapping[str, Any]] = {
     "qlora": {"use_peft": True, "load_in_4bit": True},
     "full": {"use_peft": False},
 }
+# The defaults that differ from TRL's, by a pattern of the settings that replace them.
+_OWN_DEFAULTS = {
+    r"model\.(lora|quant)": "LoRA is used (all weights: `use_peft=False`)",
+    r"inner\.optimizer": "the optimizer may be Muon (`optim='adamw_torch'`)",
+    r"inner\.schedule": "the schedule has a warm-up and is not linear (`lr_scheduler_type='linear'`)",
+    r"data\.(validation|heldOut)": "without validation data, up to a tenth is held out (`eval_dataset=`)",
+    "keepBest": "the result is the best checkpoint (`load_best_model_at_end=False`)",
+    "assistant_only_loss": "chats train only on the assistant's turns",
+}
 _OLD_KEYS = {"batchSize": "batch", "sequenceLength": "context", "inner.learningRate": "inner.rate"}
 
 
@@ -51,6 +61,8 @@ class Keywords:
     flags: dict[str, Any] = dataclasses.field(default_factory=dict)
     # `output_dir` and `hub_model_id`.
     outputs: dict[str, Any] = dataclasses.field(default_factory=dict)
+    # For each key whose value an argument of another name has given, that name.
+    names: dict[str, str] = dataclasses.field(default_factory=dict)
     resume: Any = None
     callbacks: list[Any] = dataclasses.field(default_factory=list)
 
@@ -209,19 +221,33 @@ class _Translation:
             raise HelioError(
                 "HELIO-1001",
                 f"heliotrope.{self._function} cannot honor these arguments:"
-                + "".join(f"\n- {each}" for each in self._problems)
+                + "".join(f"\n- {with_shipped_paths(each)}" for each in self._problems)
                 + "\n",
-                "docs/reference/training-arguments.md lists the accepted names.",
+                with_shipped_paths("docs/reference/training-arguments.md lists the accepted names."),
             )
         if unused:
             self._notices.append(
                 f"These settings do not change the model, and are not used: {', '.join(unused)}."
             )
+        self._note_defaults(chosen, {*own, *self._result.keys, *self._settings})
         for notice in self._notices:
             warnings.warn(notice, stacklevel=4)
         # Sections come first, because `data` or `model` as a whole would replace the keys in it.
         self._result.keys = self._own | self._result.keys
+        self._result.names = {
+            key: name for key, name in self._origins.items() if self._rule_of(name).get("isSame")
+        }
         return self._result
+
+    def _note_defaults(self, chosen: Mapping[str, Any], keys: set[str]) -> None:
+        """Tells a caller who fine-tunes with the names of TRL where its defaults do not apply."""
+        names = {name for owner, rules in _table()["rules"].items() if owner != "other" for name in rules}
+        is_trl = self._defaults or chosen.keys() & {*names, "train_dataset"} - {*_table()["keys"]}
+        if not is_trl or self._has_file or self._model() is None or any(key[:3] == "rl." for key in keys):
+            return
+        used = " ".join([*keys, *chosen])
+        if unset := [text for key, text in _OWN_DEFAULTS.items() if not re.search(key, used)]:
+            self._notices.append(f"Unlike in TRL, {'; '.join(unset)}.")
 
     def _rule_of(self, name: str) -> Rule:
         return self._rules.get(name, {"unused": "warn"} if re.fullmatch(_table()["unused"], name) else {})
@@ -356,6 +382,9 @@ class _Translation:
             del given["warmup_steps"]
         if given.pop("use_cpu", False) and self._function == "train":
             self._result.flags["device"] = "cpu"
+        steps = given.get("logging_steps")
+        if self._function == "train" and isinstance(steps, int | float) and steps >= 1:
+            self._result.flags["log_every"] = int(given.pop("logging_steps"))
         self._result.resume = given.pop("resume_from_checkpoint", None) or None
         if self._result.resume is not None and self._function == "submit":
             self._problems.append("resume_from_checkpoint: A job resumes by itself. Remove it.")

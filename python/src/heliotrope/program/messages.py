@@ -39,6 +39,17 @@ def in_python_terms(text: str, arguments: Sequence[str], settings: Sequence[Mapp
     return re.sub(rf"{_KEPT}|'--(?P<declared>{names}) <[^>]*>'|{option}", rewrite, text)
 
 
+def with_keywords(text: str, keywords: Mapping[str, str]) -> str:
+    """:param keywords: for each run-file key or `resume`, the name under which the caller has given it"""
+    for key, name in keywords.items():
+        text = re.sub(rf"^{re.escape(key)}(: {re.escape(key)})?(?=[: ])", name, text)
+        # A key of one word may be a word of the sentence.
+        if not re.fullmatch("[a-z]+", key):
+            text = re.sub(rf"(?<![\w./\"]){re.escape(key)}(?!\.?\w)", name, text)
+        text = text.replace(f"`{key}=`", f"`{name}=`")
+    return text
+
+
 def with_python_resume(line: str) -> str:
     """Rewrites the command in a line of the log that says how to resume."""
 

@@ -17,8 +17,8 @@ from typing import IO, Any
 
 from heliotrope import _platform
 from heliotrope.errors import HelioError
-from heliotrope.program.command import find_program, program_environment
-from heliotrope.program.messages import in_python_terms, with_python_resume
+from heliotrope.program.command import find_program, program_environment, with_shipped_paths
+from heliotrope.program.messages import in_python_terms, with_keywords, with_python_resume
 from heliotrope.program.progress import Progress
 
 # On Windows, only a wait with a timeout can be interrupted.
@@ -137,9 +137,10 @@ class Process:
                 rest = rest[end:].lstrip()
         return values
 
-    def result(self) -> Any:
+    def result(self, keywords: Mapping[str, str] | None = None) -> Any:
         """The result of a program that has ended.
 
+        :param keywords: the caller's names of run-file keys, for errors
         :raises HelioError: the program's error, or HELIO-5002 if it has printed nothing
         """
         status = self._child.returncode
@@ -154,6 +155,7 @@ class Process:
             )
         if isinstance(values[-1], dict) and values[-1].get("kind") == "error":
             texts = {key: in_python_terms(values[-1][key], *self._given) for key in ("what", "remedy")}
+            texts = {key: with_shipped_paths(with_keywords(texts[key], keywords or {})) for key in texts}
             raise CommandError(values[-1] | texts, status)
         return values[-1]
 

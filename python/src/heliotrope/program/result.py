@@ -44,7 +44,7 @@ class Result(os.PathLike[str]):
 
     @property
     def folder(self) -> Path:
-        """The model's folder, even after renaming."""
+        """Its folder, even after renaming."""
         if self._identity is None or _identity_of(self._folder) == self._identity:
             return self._folder
         for folder in self._folder.parent.glob(f"{self._folder.name}-*"):
@@ -73,7 +73,7 @@ class Result(os.PathLike[str]):
 
     @functools.cached_property
     def model(self) -> Any:
-        """For LoRA, a PeftModel."""
+        """A PeftModel after LoRA."""
         with self._adapter() as adapter:
             if adapter is None:
                 return self._whole()
@@ -124,7 +124,7 @@ class Result(os.PathLike[str]):
         return library("transformers").AutoTokenizer.from_pretrained(str(self))
 
     def merge_and_unload(self) -> Any:
-        """The whole model."""
+        """Whole weights."""
         return self._whole()
 
     @property

@@ -35,6 +35,7 @@ def train(
     """
     folder = runs_folder(runs)
     given = translate("train", settings, keys)
+    names = given.names | ({"resume": "resume_from_checkpoint"} if given.resume and not resume else {})
     resume = resume or given.resume
     has_settings = bool(settings or given.keys)
     named: Options = {
@@ -57,7 +58,7 @@ def train(
             if summary.get("status") == "interrupted":
                 interrupt.add_note(resume_hint("train", _folder_of(summary, folder)))
         raise
-    summary = process.result()
+    summary = process.result(names)
     result = Result(_folder_of(summary, folder), summary)
     if not (callbacks and callbacks.has_stopped and summary["status"] == "interrupted"):
         finished(result, "train")

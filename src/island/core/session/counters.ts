@@ -62,8 +62,9 @@ export class Counters {
     if (seconds > 0) this.#counters.tokensPerS = result.tokens / seconds;
   }
 
-  get isReportDue(): boolean {
-    return this.#platform.nowMs() - this.#reportedMs >= REPORT_INTERVAL_MS;
+  isReportDue(step: number): boolean {
+    const isLogged = step > 0 && step % (this.#platform.loggingSteps ?? Infinity) === 0;
+    return isLogged || this.#platform.nowMs() - this.#reportedMs >= REPORT_INTERVAL_MS;
   }
 
   /** Builds a progress report and restarts the report interval. */

@@ -117,7 +117,8 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
     config = transformers.LlamaConfig(
         vocab_size=len(tokenizer), max_position_embeddings=64, eos_token_id=0, **sizes
     )
-    model = peft.get_peft_model(transformers.LlamaForCausalLM(config), peft.LoraConfig(r=4))
+    lora = peft.LoraConfig(r=4, modules_to_save=["lm_head"])
+    model = peft.get_peft_model(transformers.LlamaForCausalLM(config), lora)
     logs = []
 
     class Recorder(transformers.TrainerCallback):
@@ -140,7 +141,7 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
         4,
         result.summary["validationLoss"]["after"],
     )
-    assert result.metrics["train_loss"] == pytest.approx(torch.tensor(len(tokenizer)).log().item(), abs=0.3)
+    assert result.metrics["eval_loss"] < result.metrics["train_loss"] < torch.tensor(len(tokenizer)).log()
     assert peft.LoraConfig.from_pretrained("out").lora_alpha == 8
     ids = result.tokenizer("After 3", return_tensors="pt").input_ids
     trained = result.merge_and_unload()(ids).logits
@@ -261,6 +262,19 @@ def test_one_notice_lists_the_unset_defaults_that_differ_from_those_of_trl() -> 
         *("lr_scheduler_type", "eval_dataset", "load_best_model_at_end")
     ]
     assert remedies(args=trl.SFTConfig(use_cpu=True)) == ["eval_dataset"]
+
+
+def test_the_targets_of_a_peft_model_are_shortened_only_if_they_stay_the_same() -> None:
+    sizes = {"hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 2, "num_attention_heads": 2}
+
+    def targets_of(targets: Any) -> list[str]:
+        base = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=8, **sizes))
+        base.name_or_path = "a/b"
+        model = peft.get_peft_model(base, peft.LoraConfig(target_modules=targets))
+        return keys_of(model=model)["model.lora.targets"]
+
+    assert targets_of("all-linear") == [f"{each}_proj" for each in ("down", "gate", "k", "o", "q", "up", "v")]
+    assert targets_of(["0.mlp.up_proj"]) == ["0.mlp.up_proj"]
 
 
 def test_a_callback_that_needs_the_model_is_refused_by_its_hook() -> None:

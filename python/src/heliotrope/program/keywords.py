@@ -281,6 +281,9 @@ class _Translation:
                 self._notices.append("model: This object stays untrained. Use `model = run.wait().model`.")
             if is_from(model, "peft") and not self._has_lora_config:
                 self._take_config("peft_config", model.active_peft_config)
+                # PEFT has replaced "all-linear" by full names.
+                if targets := loaded.short_targets():
+                    self._configured["target_modules"] = targets
         elif self._processor is not None:
             changes = tokenizer_changes(self._model(), self._processor)
             self._own |= changes or {}

@@ -39,6 +39,14 @@ class LoadedModel:
             return "It names no tokenizer. Pass `processing_class=tokenizer`."
         return None
 
+    def short_targets(self) -> list[str] | None:
+        """The last components of a PeftModel's adapted modules, if they select no others."""
+        adapted = set(self.model.targeted_module_names)
+        names = {each.rpartition(".")[2] for each in adapted}
+        modules = self.model.get_base_model().named_modules()
+        selected = {name for name, _ in modules if name.rpartition(".")[2] in names}
+        return sorted(names) if names and selected == adapted else None
+
     def _named(self) -> Any:
         return self.model.named_parameters() if is_from(self.model, "peft") else ()
 
@@ -74,9 +82,11 @@ class LoadedModel:
     def take_adapter(self, folder: Path) -> None:
         """Replaces a PeftModel's adapter, because keywords may have changed its rank, scale or layers."""
         name, base = self.model.active_adapter, self.model.active_peft_config.base_model_name_or_path
-        self.model.delete_adapter(name)
-        self.model.load_adapter(str(folder), name, is_trainable=True)
-        self.model.set_adapter(name)
+        # PEFT can neither rename an adapter nor always delete the last one.
+        for old, new in ((name, "heliotrope"), ("heliotrope", name)):
+            self.model.load_adapter(str(folder), new, is_trainable=True)
+            self.model.set_adapter(new)
+            self.model.delete_adapter(old)
         self.model.peft_config[name].base_model_name_or_path = base
 
     def take_weights(self, trained: Any) -> None:

@@ -28,6 +28,7 @@ Format = Literal["transformers", "peft", "gguf", "onnx"]
 # What to do in place of the members of a Trainer or a model.
 _INSTEAD = {
     "generate": "Call result.model.generate.",
+    "log_history": "Use result.state.log_history.",
     "train": "The run has finished. To train on, pass model=result to heliotrope.train.",
 }
 

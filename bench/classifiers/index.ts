@@ -12,7 +12,7 @@ import { type Member, type Run, runOurs } from './ours.ts';
 import { accuraciesOf, kept, python, type Task, taskOf, WORKSPACE } from './workspace.ts';
 
 const TRAINER_RATES = { reuters: [1e-4, 2e-4, 4e-4, 8e-4], fashion: [1e-4, 3e-4, 1e-3] } as const;
-const FLOWER_RATES = [1e-4, 3e-4];
+const FLOWER_RATES = [1e-4, 3e-4, 9e-4];
 /** Flower sends all weights in float32, so these rounds already cost many times our traffic. */
 const FLOWER_ROUNDS = 30;
 /** Each site's steps. The sites together take about twice the steps of the run on pooled data. */
@@ -103,6 +103,14 @@ async function islands(task: Task, id = 'islands'): Promise<readonly Figure[]> {
 
 const siteFiles = ({ folder }: Task): string[] => SITES.map((site) => path.join(folder, `site-${site}.csv`));
 
+/** A site with one class cannot train a classifier alone. */
+const hasSeveralClasses = (file: string): boolean =>
+  new Set(
+    readFileSync(file, 'utf8')
+      .match(/(?<=,)[\w-]+$/gm)!
+      .slice(1),
+  ).size > 1;
+
 /** @param lateMerges after which the largest site joins */
 function federate(task: Task, settings: object = {}, lateMerges = 0): Promise<Run> {
   const files = siteFiles(task);
@@ -141,7 +149,8 @@ async function federation(): Promise<readonly Figure[]> {
     await flower(task),
   ];
   const own: string[] = [];
-  for (const training of siteFiles(task)) own.push((await alone({ ...task, training })).model);
+  for (const training of siteFiles(task).filter(hasSeveralClasses))
+    own.push((await alone({ ...task, training })).model);
   const models = [together.model, late.model, pooled.model, peer.folder, ...own];
   const [ours, withLate, ofPooled, ofFlower, ...ofSites] = (await accuraciesOf(task, models)) as [
     number,

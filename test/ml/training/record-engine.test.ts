@@ -22,6 +22,8 @@ const llama: LanguageConfig = {
   ...{ tied: true, ropeTheta: 100, normEpsilon: 1e-5 },
 };
 const adapted = { ...llama, lora: { rank: 2, alpha: 4, targets: ['q_proj', 'k_proj', 'v_proj', 'down_proj'] } };
+const tokenRows = { modules: ['model.embed_tokens'], ids: [0, 3, 4, 9], scale: 2.5 };
+const withRows = { ...adapted, lora: { ...adapted.lora, tokenRows } };
 
 /** Records in which every third run of five tokens is a prompt, so that one of five tokens has no target. */
 function rowsOf({ vocabularySize }: LanguageConfig, lengths: readonly number[]) {
@@ -82,7 +84,11 @@ it.each<[string, LanguageConfig, Partial<TrainerOptions>, number]>([
   ['short rows of a wide model', { ...adapted, layers: 1, width: 512, contextLength: 48 }, {}, 1e-4],
   ['learned positions and label smoothing', gpt2, { labelSmoothing: 0.1 }, 1e-4],
   ['DP-SGD', llama, { privacy }, 1e-4],
+  ['token rows', withRows, { labelSmoothing: 0.1 }, 1e-4],
+  ['token rows of a large vocabulary', { ...withRows, layers: 1, vocabularySize: 2 ** 15 }, {}, 1e-4],
+  ['token rows and DP-SGD', withRows, { privacy }, 1e-4],
   // Both sides round their gradients, to 7 and 11 bits.
+  ['token rows of an int8 base', withRows, { quantization: 'int8' }, 0.1],
   ['an int8 base', adapted, { quantization: 'int8' }, 0.1],
   ['a recomputed int8 base', adapted, { quantization: 'int8', recompute: true }, 0.1],
   ['float16', llama, { precision: 'float16' }, 0.02],

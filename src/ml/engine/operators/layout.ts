@@ -73,7 +73,7 @@ const Slice: Operator = {
     list(axes).forEach((axis, i) => {
       shape[axis] = list(ends)[i]! - list(starts)[i]!;
     });
-    if (shape.some((d, i) => d < 1 || d > Math.abs(x!.shape[i]!)))
+    if (list(axes).some((axis) => shape[axis]! < 1 || shape[axis]! > Math.abs(x!.shape[axis]!)))
       throw graphError('Slice', `the range is outside ${show(x!.shape)}`);
     return [{ dtype: x!.dtype, shape }];
   },

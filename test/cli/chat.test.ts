@@ -252,3 +252,12 @@ it("suggests --resume for a run, and not for a project's folder", async () => {
   writeFileSync(path.join(project, 'run.id'), 'mine-0');
   expect((await command('train', project)).stderr).toContain('is a run, not a run file');
 });
+
+it('suggests chat --serve for a model that is given to serve', async () => {
+  const adapter = path.join(runs, '.projects/adapter');
+  mkdirSync(adapter, { recursive: true });
+  writeFileSync(path.join(adapter, 'adapter_config.json'), '{}');
+  for (const model of [adapter, 'Qwen/Qwen3-0.6B'])
+    expect((await command('serve', model)).stderr).toContain(`heliotrope chat ${model} --serve`);
+  expect((await command('serve', 'configs/missing.yaml')).stderr).not.toContain('is a model');
+});

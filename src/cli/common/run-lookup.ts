@@ -2,6 +2,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
+import { hubModelOf } from '../../hub/names.ts';
 import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
@@ -18,17 +19,24 @@ function ambiguousRunNotice(runs: string, name: string, isRunsNamed: boolean): s
     : `Using the run ${stored}. For the folder of that name here, pass its full path: ${local}`;
 }
 
-/** @throws HelioError HELIO-1006 if the argument that should be a run file names a run */
+/** A model's folder, or a name on the Hub. A mistyped path of a run file has the form of such a name too. */
+const namesModel = (named: string): boolean =>
+  existsSync(named)
+    ? ['config.json', 'adapter_config.json'].some((file) => existsSync(path.join(named, file)))
+    : !/\.[a-z]+$|^examples\//i.test(named) && !existsSync(path.dirname(named)) && hubModelOf(named) !== undefined;
+
+/** @throws HelioError HELIO-1006 if the argument that should be a run file names a run or a model */
 export function refuseRunAsFile(named: string, runs: string, command: 'train' | 'serve'): void {
   // A project's folder has a run.yaml too.
-  if (!existsSync(existsSync(named) ? path.join(named, 'run.id') : path.join(runs, named, 'run.yaml'))) return;
-  const run = shellWord(named);
-  const serve = command === 'serve' ? `To serve its model to OpenAI clients: \`heliotrope chat ${run} --serve\`. ` : '';
-  throw new HelioError(
-    'HELIO-1006',
-    `${named} is a run, not a run file.`,
-    `${serve}To continue its training: \`heliotrope ${command} --resume ${run}\`.`,
-  );
+  const isRun = existsSync(existsSync(named) ? path.join(named, 'run.id') : path.join(runs, named, 'run.yaml'));
+  if (!isRun && !namesModel(named)) return;
+  const word = shellWord(named);
+  const serve =
+    command === 'serve' ? `To serve the model to OpenAI clients: \`heliotrope chat ${word} --serve\`. ` : '';
+  const train = isRun
+    ? `To continue its training: \`heliotrope ${command} --resume ${word}\`.`
+    : `To fine-tune it: \`heliotrope ${command} --model ${word} --data FILE\`.`;
+  throw new HelioError('HELIO-1006', `${named} is a ${isRun ? 'run' : 'model'}, not a run file.`, serve + train);
 }
 
 /** A `preAction` hook of the program. */

@@ -60,6 +60,10 @@ describe('an island that is asked for a masked update', () => {
       code: 'HELIO-4011',
     });
   });
+  it('says what to do if sites share a state folder', async () => {
+    const sites = sum.sites.map((site) => ({ ...site, key: sum.sites[0]!.key }));
+    await expect(mask({ sites })).rejects.toThrow(/Several sites have this site's key/);
+  });
   it('leaves if a masking key is forged', async () => {
     const made = {
       ...sum.sites[1]!,

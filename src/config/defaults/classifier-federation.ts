@@ -45,7 +45,7 @@ export function classifierFederationDefaults(file: RunFile): Choices {
     because(reason, 'inner', { optimizer: 'sgd', rate: SITE_RATE, sgdMomentum: 0, weightDecay: 0 }),
     file.inner.differentialPrivacy === undefined && because(reason, 'inner', { clipNorm: 100 }),
     because(reason, 'outer', { strategy: 'fedadam', rate: classifierRate('adamw', file), adaptivity: 1e-7 }),
-    because(`at least ${MIN_MERGES} merges, as each is one step of Adam`, 'outer', { innerSteps }),
+    because('short rounds, as each merge is one step of Adam', 'outer', { innerSteps }),
     because('8 bits need a quarter of the bytes', 'outer', { downCodec: 'int8', ...(isPlain && { upCodec: 'int8' }) }),
     ...['evaluation', 'checkpoints'].map((section) =>
       because('rounds are short', section, {

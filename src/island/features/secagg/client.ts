@@ -217,6 +217,12 @@ export class SecAggClient {
   }
 
   async #requireSites(run: string, { sites }: Sum, minSites: number, maxSites: number): Promise<void> {
+    if (new Set(sites.flatMap(({ key, island }) => (key === this.#identity.publicKey ? island : []))).size > 1)
+      throw new HelioError(
+        'HELIO-4011',
+        "Several sites have this site's key, so they cannot hide each other's updates.",
+        'Give each site on this machine a folder of its own with --state FOLDER, and copy no state folder.',
+      );
     // A duplicate masking key would cancel the masks that other sites share with it.
     const different = Math.min(...(['key', 'masking'] as const).map((of) => new Set(sites.map((s) => s[of])).size));
     if (different < Math.max(minSites, sites.length))

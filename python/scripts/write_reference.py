@@ -52,7 +52,7 @@ def find(body: list[ast.stmt], name: str) -> Definition:
 
 def signature(name: str, function: ast.FunctionDef) -> str:
     """The call with its defaults, without `self` and without type annotations."""
-    if any(ast.unparse(decorator) == "property" for decorator in function.decorator_list):
+    if any(ast.unparse(decorator).endswith("property") for decorator in function.decorator_list):
         return name
     for node in ast.walk(function.args):
         if isinstance(node, ast.arg):

@@ -98,7 +98,16 @@ def test_an_interrupt_stops_training_with_a_checkpoint(
 def test_a_finished_run_resumes_with_more_steps_or_epochs() -> None:
     small = {**SMALL_RUN, "islands": 1, "sample": {"tokens": 1}}
     del small["stop"]
+    data, text = Path("text.txt"), NOVEL.read_text("utf-8")[:60_000]
+    data.write_text(text)
+    small["data"] = str(data)
     first = heliotrope.train(small, max_steps=15, logging_steps=7)
+    stored = (first.folder / "run.yaml").read_text()
+    data.write_text(text.upper())
+    with pytest.raises(heliotrope.HelioError, match="changed"):
+        heliotrope.train(small, max_steps=25, resume_from_checkpoint=True)
+    assert (first.folder / "run.yaml").read_text() == stored
+    data.write_text(text)
     assert {7, 14} <= {each["step"] for each in first.state.log_history if "loss" in each}
     with pytest.raises(heliotrope.HelioError, match=r"for 15 steps.*Remove `resume_from_checkpoint=`"):
         heliotrope.train(small, max_steps=9, resume_from_checkpoint=True)

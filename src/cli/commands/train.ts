@@ -184,13 +184,20 @@ async function trainHere(
   // A script may have a terminal too, and must not wait for an answer.
   const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
   const offered = hash === undefined || ask === undefined ? undefined : await offerToResume(runFile, hash, runs, ask);
-  const resume = hash !== undefined && options.resumeSame === true ? resumeSame(runFile, hash, runs) : offered;
+  const same = hash !== undefined && options.resumeSame === true ? resumeSame(runFile, hash, runs) : undefined;
+  const resume = same?.folder ?? offered;
+  let undo = same?.undo;
+  const onFolder = (made: string): void => {
+    undo = undefined;
+    if (hash !== undefined) storeCommandHash(made, hash);
+  };
   // The islands inherit it.
   if (options.logEvery !== undefined) process.env.HELIOTROPE_LOGGING_STEPS = String(options.logEvery);
   const signal = stopSignalFor(options);
   const { summary, folder } = await (resume === undefined
-    ? trainLocally(file, options, { ...context, runFile }, signal, (made) => hash && storeCommandHash(made, hash))
-    : trainLocally(undefined, { ...options, resume }, context, signal));
+    ? trainLocally(file, options, { ...context, runFile }, signal, onFolder)
+    : trainLocally(undefined, { ...options, resume }, context, signal, onFolder)
+  ).finally(() => undo?.());
   if (summary === undefined) return leftPaused(folder);
   if (json) printJson({ ...summary, folder });
   if (!json || reportsToParent(environment))

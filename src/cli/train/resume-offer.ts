@@ -52,12 +52,19 @@ const sharesLine = (line: number, hash: string, folder: string): boolean =>
 
 const wasLeftBy = (hash: string, folder: string): boolean => sharesLine(0, hash, folder) && isInterrupted(folder);
 
+/** A run to resume. `undo` restores its length, for a start that is refused. */
+export interface Resumed {
+  readonly folder: string;
+  readonly undo?: () => void;
+}
+
 /** Gives a stored run the length that `file` asks for. @throws HelioError HELIO-1005 if that leaves nothing to train */
-function extend(folder: string, file: RunFileSource, hash: string): void {
+function extend(folder: string, file: RunFileSource, hash: string): Resumed {
   const { epochs, steps, totalSteps }: Partial<Record<string, number>> = Object(readDocument(file).stop);
   const done = unlessDamaged(() => readStoredSummary(folder));
   const storedFile = path.join(folder, 'run.yaml');
-  const stored = parseDocument(readFileSync(storedFile, 'utf8'));
+  const text = readFileSync(storedFile, 'utf8');
+  const stored = parseDocument(text);
   const wanted = steps ?? Math.ceil((totalSteps ?? 0) / Number(stored.get('islands')));
   const isLonger = epochs === undefined ? wanted > (done?.steps ?? 0) : epochs > (done?.work?.epochs ?? 0);
   if (!isLonger || sharesLine(0, hash, folder))
@@ -69,25 +76,22 @@ function extend(folder: string, file: RunFileSource, hash: string): void {
   stored.setIn(['stop', epochs === undefined ? 'steps' : 'epochs'], epochs ?? wanted);
   if (epochs === undefined) stored.deleteIn(['stop', 'epochs']);
   writeFileAtomic(storedFile, stored.toString());
-  storeCommandHash(folder, hash);
+  return { folder, undo: () => writeFileAtomic(storedFile, text) };
 }
 
 /**
  * The newest run that the same command left unfinished, or else that differs only in its length and is then extended.
  * @throws HelioError HELIO-1005 if there is none
  */
-export function resumeSame(file: RunFileSource, hash: string, runs: string): string {
+export function resumeSame(file: RunFileSource, hash: string, runs: string): Resumed {
   const folders = newestRuns(runs).map((name) => path.join(runs, name));
   const same = folders.find((folder) => wasLeftBy(hash, folder));
-  if (same !== undefined) return same;
+  if (same !== undefined) return { folder: same };
   const shorter = folders.find(
     (folder) =>
       sharesLine(1, hash, folder) && (isInterrupted(folder) || (isReportedFinished(folder) && !isHosted(folder))),
   );
-  if (shorter !== undefined) {
-    extend(shorter, file, hash);
-    return shorter;
-  }
+  if (shorter !== undefined) return extend(shorter, file, hash);
   const other = folders.find(isInterrupted);
   throw new HelioError(
     'HELIO-1005',

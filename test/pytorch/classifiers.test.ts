@@ -47,6 +47,21 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
     expect((await runWarm(['runs', 'share', model], folder)).stdout).toMatch(/every value of .*"label" \(3\)/);
     expect((await runWarm(['export', model], folder)).stdout).toContain('pipeline("text-classification", model=');
     expect((await runWarm(['export', model, '--format', 'peft'], folder)).stderr).toMatch(/adapters\s+are\s+merged/);
+
+    // Further training keeps the output layer, whether the data name its classes or number them.
+    const numbered = reviews().map(([text, label]) => ({ text, label: classes.label.indexOf(label) }));
+    for (const [name, data] of Object.entries({
+      named: fixture('reviews.csv'),
+      numbered: table('ids.jsonl', numbered),
+    })) {
+      const again = await trainClassifier(folder, name, {
+        model,
+        data,
+        inner: { learningRate: 1e-6 },
+        stop: { steps: 1 },
+      });
+      expect(again.summary.metrics, name).toMatchObject({ accuracy: 1 });
+    }
   });
 
   it("validates on a folder's val split, and reads every row of tables without a header", async () => {

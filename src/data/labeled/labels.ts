@@ -31,6 +31,15 @@ export const labelsNamed = (task: PredictionTask, name: string, values: readonly
   layout: { version: 2, features: [], targets: [{ name, kind: 'category', values }] },
 });
 
+/** The labels in the order of `names`, which are in lowercase. They stay as they are unless both have the same classes. */
+export function inOrderOf(labels: Labels, names: readonly string[]): Labels {
+  const [target] = labels.layout.targets;
+  if (target?.kind !== 'category' || target.values.length !== names.length) return labels;
+  const values = names.flatMap((name) => target.values.find((value) => value.toLowerCase() === name) ?? []);
+  if (new Set(values).size < names.length || values.every((value, i) => value === target.values[i])) return labels;
+  return { ...labels, layout: { ...labels.layout, targets: [{ ...target, values }] } };
+}
+
 const isList = (cell: unknown): boolean => Array.isArray(cell) || /^\[.*\]$/s.test(labelText(cell));
 
 /** The list in a cell, or in its JSON text. */

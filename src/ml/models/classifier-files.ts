@@ -69,10 +69,16 @@ function spellingsOf(model: Classifier, name: string): readonly string[] {
     .flatMap((each) => [each, each.replace(/Norm\.weight$/, 'Norm.gamma').replace(/Norm\.bias$/, 'Norm.beta')]);
 }
 
-/** Whether a checkpoint's output layer predicts the model's labels. That of a regression has another scale. */
-function hasSameLabels(folder: string, { labels, task }: ClassifierConfig): boolean {
+/** The names of a checkpoint's outputs, in lowercase. */
+export function labelsOfCheckpoint(folder: string): readonly string[] {
   const { id2label = {}, label_names: names } = readConfig(path.join(folder, 'config.json')).json;
-  return task !== 'regression' && JSON.stringify(names ?? Object.values(Object(id2label))) === JSON.stringify(labels);
+  return Object.values(Object(names ?? id2label)).map((name) => String(name).toLowerCase());
+}
+
+/** Whether a checkpoint's output layer predicts the model's labels, by name or index. That of a regression has another scale. */
+function hasSameLabels(folder: string, { labels, task }: ClassifierConfig): boolean {
+  const own = labelsOfCheckpoint(folder);
+  return task !== 'regression' && labels.every((name, i) => name.toLowerCase() === own[i] || name === `${i}`);
 }
 
 /**

@@ -9,7 +9,7 @@ import {
   readLabeledImages,
   readLabeledTable,
 } from '../../data/labeled/labeled-data.ts';
-import { inferLabels, labelNames } from '../../data/labeled/labels.ts';
+import { inferLabels, inOrderOf, labelNames } from '../../data/labeled/labels.ts';
 import { textEncoderOf } from '../../data/labeled/text-rows.ts';
 import { listed, openTable } from '../../data/tables/table-parts.ts';
 import {
@@ -22,7 +22,7 @@ import { trustedFiles } from '../../data-loading/data-files.ts';
 import { splitRuleFor } from '../../data-loading/preparation.ts';
 import { requirePyTorch } from '../../engine-choice/local-devices.ts';
 import { placeOfModel } from '../../hub/model.ts';
-import { readClassifierBase } from '../../ml/models/classifier-files.ts';
+import { labelsOfCheckpoint, readClassifierBase } from '../../ml/models/classifier-files.ts';
 import { unusableModel } from '../../ml/models/config-reader.ts';
 import { requireModelFolder } from '../../ml/models/model-folder.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
@@ -52,7 +52,7 @@ export async function startClassifier(draft: Job, dataFolder: string) {
     );
   const splits = withFolderSplits(draft, dataFolder);
   const job = await withLabeledData(splits.job, dataFolder, kind);
-  const { columns, data, notices } = await readNewData(job, dataFolder, kind);
+  const { columns, data, notices } = await readNewData(job, dataFolder, kind, labelsOfCheckpoint(folder));
   // A federation's host has only examples of the classes.
   const ofClasses = job.data.private
     ? [`Every site receives the names of the labels: ${listed(labelNames(data.labels))}.`]
@@ -99,14 +99,16 @@ export async function startClassifier(draft: Job, dataFolder: string) {
   };
 }
 
-async function readNewData(job: Job, folder: string, kind: InputColumns['kind']) {
+/** @param ofBase the checkpoint's own labels. Their order is kept, so that its output layer is too. */
+async function readNewData(job: Job, folder: string, kind: InputColumns['kind'], ofBase: readonly string[]) {
   const { data: named, model } = job;
   const files = trustedFiles(job, folder);
   if ('table' in named) {
     const columns = named.text ?? [named.image!];
     const parts = await openTable(files, named.target);
     const { notices, ...labels } = inferLabels(parts, { ...named, task: model.task });
-    const data = await readLabeledTable(parts, { kind, columns }, labels, imageCacheFolder());
+    const ordered = named.classes === undefined ? inOrderOf(labels, ofBase) : labels;
+    const data = await readLabeledTable(parts, { kind, columns }, ordered, imageCacheFolder());
     const read = new Set([...columns, ...named.target].map((name) => name.toLowerCase()));
     const unused = parts[0]!.header.filter((name) => !read.has(name.toLowerCase()));
     const choice = `The model reads ${columns.join(' and ')}, and predicts ${listed(named.target)}.`;
@@ -125,7 +127,10 @@ async function readNewData(job: Job, folder: string, kind: InputColumns['kind'])
       `model.task is ${model.task}, but data.images gives each image one class.`,
       'List the paths of the images and their targets in a table: data.table, data.image and data.target.',
     );
-  return { columns: [], data: await readLabeledImages(files, imageCacheFolder()), notices: [] };
+  const found = await readLabeledImages(files, imageCacheFolder());
+  const ordered = inOrderOf(found.labels, ofBase);
+  const data = ordered === found.labels ? found : await readLabeledImages(files, imageCacheFolder(), ordered);
+  return { columns: [], data, notices: [] };
 }
 
 function textInputOf(

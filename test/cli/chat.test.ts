@@ -259,5 +259,6 @@ it('suggests chat --serve for a model that is given to serve', async () => {
   writeFileSync(path.join(adapter, 'adapter_config.json'), '{}');
   for (const model of [adapter, 'Qwen/Qwen3-0.6B'])
     expect((await command('serve', model)).stderr).toContain(`heliotrope chat ${model} --serve`);
-  expect((await command('serve', 'configs/missing.yaml')).stderr).not.toContain('is a model');
+  expect((await command('serve', 'configs/missing.yaml')).stderr).not.toContain('heliotrope chat');
+  expect((await command('serve', 'configs/missing')).stderr).toContain('The run file configs/missing does not exist');
 });

@@ -36,7 +36,11 @@ export function refuseRunAsFile(named: string, runs: string, command: 'train' | 
   const train = isRun
     ? `To continue its training: \`heliotrope ${command} --resume ${word}\`.`
     : `To fine-tune it: \`heliotrope ${command} --model ${word} --data FILE\`.`;
-  throw new HelioError('HELIO-1006', `${named} is a ${isRun ? 'run' : 'model'}, not a run file.`, serve + train);
+  const what =
+    isRun || existsSync(named)
+      ? `${named} is a ${isRun ? 'run' : 'model'}, not a run file.`
+      : `The run file ${named} does not exist. Check its path, unless it is a model on the Hugging Face Hub.`;
+  throw new HelioError('HELIO-1006', what, serve + train);
 }
 
 /** A `preAction` hook of the program. */

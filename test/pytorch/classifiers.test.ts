@@ -62,6 +62,9 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
       });
       expect(again.summary.metrics, name).toMatchObject({ accuracy: 1 });
     }
+    const data = { paths: fixture('reviews.csv'), classes: { label: classes.label.toReversed() } };
+    const reordered = await trainClassifier(folder, 'reordered', { model, data, stop: { steps: 1 } });
+    expect(reordered.stderr).toMatch(/so\s+its\s+output\s+layer\s+is\s+replaced/);
   });
 
   it("validates on a folder's val split, and reads every row of tables without a header", async () => {

@@ -107,13 +107,16 @@ async function readNewData(job: Job, folder: string, kind: InputColumns['kind'],
     const columns = named.text ?? [named.image!];
     const parts = await openTable(files, named.target);
     const { notices, ...labels } = inferLabels(parts, { ...named, task: model.task });
-    const ordered = named.classes === undefined ? inOrderOf(labels, ofBase) : labels;
-    const data = await readLabeledTable(parts, { kind, columns }, ordered, imageCacheFolder());
+    const ordered = inOrderOf(labels, ofBase);
+    const chosen = named.classes === undefined ? ordered : labels;
+    const data = await readLabeledTable(parts, { kind, columns }, chosen, imageCacheFolder());
     const read = new Set([...columns, ...named.target].map((name) => name.toLowerCase()));
     const unused = parts[0]!.header.filter((name) => !read.has(name.toLowerCase()));
     const choice = `The model reads ${columns.join(' and ')}, and predicts ${listed(named.target)}.`;
     const rest = ` Not used: ${listed(unused)}. To choose other columns, set data.${kind === 'text' ? 'text' : 'image'} and data.target.`;
-    return { columns, data, notices: [unused.length === 0 ? choice : choice + rest, ...notices] };
+    const order = `data.classes orders the classes unlike the base model, so its output layer is replaced. To keep that, use this order: ${listed(labelNames(ordered))}.`;
+    const ofOrder = chosen === ordered ? [] : [order];
+    return { columns, data, notices: [unused.length === 0 ? choice : choice + rest, ...notices, ...ofOrder] };
   }
   if ('size' in named)
     throw new SettingError(

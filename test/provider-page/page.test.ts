@@ -6,6 +6,7 @@ import { networkInterfaces, tmpdir } from 'node:os';
 import path from 'node:path';
 import { getRequestListener } from '@hono/node-server';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { serveWhenFree } from '../../src/cli/provide/page.ts';
 import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
@@ -17,7 +18,7 @@ import { saveRunRecord } from '../../src/provider/run-state/run-history.ts';
 import { findTown, suggestTowns } from '../../src/provider/setup/towns.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { checkedRequest } from '../../src/provider-page/joined-work.ts';
-import { readOwnerChoices } from '../../src/provider-page/owner-choices.ts';
+import { noteQuit, readOwnerChoices } from '../../src/provider-page/owner-choices.ts';
 import { servePage, signInLink } from '../../src/provider-page/serve-page.ts';
 import { DEFAULT_MACHINE, type SetupResponse, type SiteForm } from '../../src/provider-page/site-form.ts';
 import type { HomeResponse } from '../../src/provider-page/types.ts';
@@ -237,6 +238,17 @@ it.runIf(process.platform === 'linux')('installs and removes its service, and ne
   await ask('/home/start-at-boot', { isOn: false });
   expect([(await home()).startAtBoot, existsSync(unit)]).toEqual(['off', false]);
   expect(readFileSync(path.join(folder, 'calls'), 'utf8')).not.toContain('disable --now');
+});
+
+it('ends a waiting service that gets the page because the owner has just quit', async () => {
+  const { folder } = await opened(SITE);
+  const page = { address: { port: 1, token: '', isOnNetwork: false }, close: vi.fn() };
+  const serve = async () => {
+    noteQuit(folder);
+    return page;
+  };
+  await serveWhenFree(folder, serve, new AbortController().signal);
+  expect(page.close).toHaveBeenCalledOnce();
 });
 
 it('shows the balance on a market, and requests a payout of no more than that', async () => {

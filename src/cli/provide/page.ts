@@ -51,18 +51,11 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
     const chosen = flags.lan === true && flags.standby !== true ? true : readOwnerChoices(folder).isOnNetwork;
     return servePage({ ...options, isOnNetwork: chosen ?? flags.lan === true });
   };
-  const { quitId } = readOwnerChoices(folder);
-  let page = await serve();
   if (flags.standby === true) {
-    if (page === undefined) tell('waiting to take over the page from another process');
-    while (page === undefined && (await wait(STANDBY_MS, true, { signal }).catch(() => false))) {
-      if (readOwnerChoices(folder).quitId !== quitId) return 0;
-      page = await serve();
-    }
-    await untilAborted(signal);
-    await page?.close();
+    await serveWhenFree(folder, serve, signal);
     return 0;
   }
+  const page = await serve();
   const address = page?.address ?? readPageAddress(folder);
   if (address === undefined || (flags.lan === true && !address.isOnNetwork))
     throw new HelioError(
@@ -83,4 +76,21 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
   await untilAborted(signal);
   await page.close();
   return 0;
+}
+
+/** Serves the page once no other process does, until `signal` aborts or the owner quits that other process. */
+export async function serveWhenFree(
+  folder: string,
+  serve: () => ReturnType<typeof servePage>,
+  signal: AbortSignal,
+): Promise<void> {
+  const { quitId } = readOwnerChoices(folder);
+  const hasQuit = (): boolean => readOwnerChoices(folder).quitId !== quitId;
+  let page = await serve();
+  if (page === undefined) tell('waiting to take over the page from another process');
+  while (page === undefined && (await wait(STANDBY_MS, true, { signal }).catch(() => false)) && !hasQuit())
+    page = await serve();
+  // `serve` waits for the page's lock, which a Quit during that wait releases.
+  if (!hasQuit()) await untilAborted(signal);
+  await page?.close();
 }

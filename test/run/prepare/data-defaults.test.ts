@@ -147,6 +147,12 @@ describe('stop.epochs', () => {
     expect(outer.innerSteps * evaluation.everyMerges).toBe(9);
   });
 
+  it('does not validate a round before the end of an epoch, where a measured schedule validates anyway', async () => {
+    const mergesWith = async (schedule: string) =>
+      (await jobOf({ stop: { epochs: 3 }, outer: { innerSteps: 2, schedule } })).evaluation.everyMerges;
+    expect([await mergesWith('measured'), await mergesWith('fixed')]).toEqual([5, 4]);
+  });
+
   it('reaches the learning rate in a single step, and warns of a warm-up that outlasts the run', async () => {
     const job = await jobOf({ stop: { epochs: 0.1 } });
     expect(learningRateSum(job, 0, job.stop.steps)).toBe(job.inner.rate);

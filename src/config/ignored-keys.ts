@@ -9,7 +9,14 @@ import type { YamlText } from '../formats/yaml-document.ts';
 import { targetUpdates } from '../outer/sampling.ts';
 import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { hasValidationData, holdsOutOwn, startsWarm, unitOf, validationSources } from '../protocol/run-file/job.ts';
+import {
+  assignsWork,
+  hasValidationData,
+  holdsOutOwn,
+  startsWarm,
+  unitOf,
+  validationSources,
+} from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { count, integer } from '../util/format.ts';
@@ -237,6 +244,12 @@ const OUTER: Rules = [
     when: ({ outer }) => outer.schedule !== 'measured' || !isPlainRounds(outer),
     why: 'without the measured schedule',
     or: 'lower outer.innerSteps',
+  },
+  {
+    names: ['outer.scaleInnerLearningRate'],
+    when: (run) =>
+      runKindOf(run).name === 'external' || ((run.place !== undefined || run.data.private) && !assignsWork(run)),
+    why: 'because it needs assigned data ranges and the built-in training loop',
   },
   {
     names: ['outer.warmStart'],

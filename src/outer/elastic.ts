@@ -59,6 +59,16 @@ const FINE_TUNE = {
 export const fineTuneGain = (optimizer: FineTuneOptimizer, islands: number): number =>
   islands ** FINE_TUNE[optimizer].gainExponent;
 
+/** The factor was not measured above this. */
+export const MAX_INNER_RATE_FACTOR = 2;
+
+/**
+ * The factor of `outer.scaleInnerLearningRate`. Islands that share the data multiply the batch and divide the steps, and
+ * a stable outer step makes up for only part of that.
+ */
+export const innerRateFactor = (islands: number): number =>
+  isLone(islands) ? 1 : twoDecimals(Math.min(MAX_INNER_RATE_FACTOR, Math.sqrt(islands)));
+
 /** Momentum takes this many rounds to pay off in full. A run with fewer gets a higher η in its place. */
 const MOMENTUM_ROUNDS = 32;
 /** Nesterov's step on islands that reach their optimum is stable for η < 2(1 + μ) / (1 + 2μ), which is above this. */

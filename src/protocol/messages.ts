@@ -366,6 +366,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     ranges: rangesSchema.exactOptional(),
     /** Steps of the learning rate schedule per step of this island, if not 1. */
     scheduleStride: z.number().positive().exactOptional(),
+    /** Multiplies the learning rate of the round's steps, if not 1. */
+    rateFactor: z.number().positive().exactOptional(),
     /** The share of its overlapped progress that the island keeps on top of this version, in place of the run's. */
     overlapScale: z.number().positive().max(1).exactOptional(),
   }),
@@ -377,6 +379,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     ranges: rangesSchema,
     overlapSteps: counter.exactOptional(),
     scheduleStride: z.number().positive().exactOptional(),
+    rateFactor: z.number().positive().exactOptional(),
   }),
   /** Verification: requests the optimizer state at the start of a round, by hash. The reply is a transfer. */
   z.object({ kind: z.literal('show-moments'), hash }),

@@ -40,12 +40,8 @@ const pooled = (islands, steps = 600) =>
     { data: { training: 400, validation: 40, targets: { perStep: 16, perEpoch: 400 } } },
   ).job;
 
-it.each([
-  [1, 0.001],
-  [3, 0.0017],
-  [16, 0.002],
-])('gives %i islands that share the data a learning rate of %f', (islands, rate) => {
-  expect(pooled(islands).inner.rate).toBe(rate);
+it.each([1, 3])('scales the learning rate with the islands that train, if %i are planned', (islands) => {
+  expect(pooled(islands)).toMatchObject({ inner: { rate: 0.001 }, outer: { scaleInnerLearningRate: true } });
 });
 
 it('merges a lone island every ten steps, but at least six times', () => {

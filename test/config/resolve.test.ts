@@ -186,7 +186,11 @@ it.each<[Mapping, number, number, string, boolean]>([
   [TEXT, 128, 0.02, 'muon', false],
 ])('selects the optimizer by the learning rate: %#', (written, width, rate, optimizer, isAnnounced) => {
   const { job, notices } = resolve({ ...written, inner: { rate } }, textFacts(2e6, width));
-  expect([job.inner.optimizer, job.inner.rate, notices.length > 0]).toEqual([optimizer, rate, isAnnounced]);
+  expect([job.inner.optimizer, job.inner.rate, notices.join().includes('so the run uses')]).toEqual([
+    optimizer,
+    rate,
+    isAnnounced,
+  ]);
   expect(job).toEqual(resolve({ ...written, inner: { rate, optimizer } }, textFacts(2e6, width)).job);
 });
 

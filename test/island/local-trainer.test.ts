@@ -215,17 +215,24 @@ it('a site computes metrics for the host only in a run without differential priv
   expect(await metricsWith('noisy', { islands: 3, outer })).toBeNull();
 });
 
-it.each([0.25, 3])("a lease's stride of %f scales the learning rate of a linear warm-up", async (scheduleStride) => {
+it.each([
+  [0.25, 1],
+  [3, 1],
+  [1, 1.41],
+])("a lease's stride of %f and factor of %f scale the rate of a linear warm-up", async (scheduleStride, rateFactor) => {
   const { start, initial } = await site('stride', {
     model: { architecture: 'mlp', hidden: [8] },
     inner: { optimizer: 'sgd', sgdMomentum: 0, rate: 1, warmUpSteps: 10 },
   });
-  const movedBy = async (stride: number): Promise<number> => {
+  const movedBy = async (terms: object): Promise<number> => {
     const trainer = await start(initial);
-    await trainer.step(0, false, { ranges: [[0, 5]], steps: 0, scheduleStride: stride });
+    await trainer.step(0, false, { ranges: [[0, 5]], steps: 0, scheduleStride: 1, ...terms });
     const own = await trainer.snapshot(0);
     await trainer.release();
     return Math.hypot(...own.map((x, i) => x - initial[i]!));
   };
-  expect((await movedBy(scheduleStride)) / (await movedBy(1))).toBeCloseTo(scheduleStride, 3);
+  expect((await movedBy({ scheduleStride, rateFactor })) / (await movedBy({}))).toBeCloseTo(
+    scheduleStride * rateFactor,
+    3,
+  );
 });

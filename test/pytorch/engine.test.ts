@@ -158,6 +158,7 @@ async function exercise(engine: TrainingEngine, { step, heldOut, initial }: Retu
   steps.push(await step(engine));
   await engine.write(copyOf(snapshot, 0.999), { kind: 'moved', from: snapshot });
   engine.skipTo(6);
+  engine.setScheduleLead!(0.5, 1.5);
   steps.push(await step(engine));
   const state = await engine.save();
   return {

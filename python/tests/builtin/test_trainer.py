@@ -83,10 +83,10 @@ def test_a_lease_sets_the_batch_and_the_pace_of_the_schedule(tmp_path: Path) -> 
     job = changed(ADAMW, warmUpSteps=10)
     with trainer_of(ADAMW, tmp_path, job) as leased, trainer_of(ADAMW, tmp_path, job) as plain:
         # The round began at step 3, and this is its second step.
-        leased.follow_ranges(RoundRanges(((2, 1), (7, 5)), 0.5), 1, 4)
+        leased.follow_ranges(RoundRanges(((2, 1), (7, 5)), 0.5, 1.5), 1, 4)
         plain.go_to(7)
         assert leased.step().loss == pytest.approx(plain.step().loss, abs=1e-6)
-        rate = job["inner"]["rate"] * (3 + 2 * 0.5) / 10
+        rate = 1.5 * job["inner"]["rate"] * (3 + 2 * 0.5) / 10
         assert leased.optimizers[0].param_groups[0]["lr"] == pytest.approx(rate)
 
 

@@ -24,6 +24,13 @@ def change(island: Island, steps: int, *ranges: Any, version: int = 2) -> list[s
     return island.happens(sm.InboundMessage(message))
 
 
+def test_takes_the_learning_rate_factor_of_a_lease() -> None:
+    island = leased()
+    message = {"kind": "lease", "version": 2, "stepsUntilDue": 5, "ranges": [[100, 5]], "rateFactor": 1.41}
+    island.happens(sm.InboundMessage(message))
+    assert island.state.clocks[0].lease == RoundRanges(((100, 5),), 1, 1.41)
+
+
 def test_never_trains_beyond_its_lease() -> None:
     island = leased()
     assert island.state.clocks[0].lease == RoundRanges(((100, 4), (200, 16)), 0.5)

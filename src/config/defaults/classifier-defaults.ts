@@ -26,8 +26,7 @@ const RATES = {
   images: { adamw: 0.0001, muon: 0.0003, sgd: 0.005 },
 } as const;
 
-/** Islands that share the data multiply the batch and divide the steps, so the rate follows the square-root rule. */
-export function classifierRate(optimizer: Job['inner']['optimizer'], { model, data, islands }: RunFile): number {
+export function classifierRate(optimizer: Job['inner']['optimizer'], { model }: RunFile): number {
   const trained = model.headOnly ? 'head' : model.lora ? 'lora' : (model.classifier?.input ?? 'text');
-  return RATES[trained][optimizer] * (data?.private === true ? 1 : Math.min(2, Math.sqrt(islands)));
+  return RATES[trained][optimizer];
 }

@@ -1,4 +1,4 @@
-import { fineTuneGain } from '../../outer/elastic.ts';
+import { fineTuneGain, MAX_INNER_RATE_FACTOR } from '../../outer/elastic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
@@ -72,7 +72,7 @@ const adamRateOf = (file: RunFile, rate: number): number =>
 /** @param file with its optimizer, but without the defaults of `merging` */
 export function innerDefaults(
   file: RunFile,
-  merging: Pick<Merging, 'isTuned' | 'twoBits' | 'innerSteps' | 'hasOwnStep'>,
+  merging: Pick<Merging, 'isTuned' | 'twoBits' | 'innerSteps' | 'hasOwnStep' | 'sharesFineTune'>,
   facts: Facts,
 ): Choices {
   const { width = NARROW } = facts;
@@ -83,6 +83,12 @@ export function innerDefaults(
   const { rate = usualRate } = file.inner;
   const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
   const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
+  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file);
+  const scalesRate = outer.scaleInnerLearningRate ?? (mayScale && !isOwn(rate, usualRate));
+  const sharers = scalesRate ? Math.min(islands, MAX_INNER_RATE_FACTOR ** 2) : 1;
+  const warmUpSteps = isFineTune(file)
+    ? Math.max(1, Math.round(Math.min(WARM_UP_STEPS / sharers, steps / 10)))
+    : Math.min(WARM_UP_STEPS, Math.floor(steps / 2));
   const basis =
     model.base === undefined
       ? 'a new model'
@@ -102,12 +108,8 @@ export function innerDefaults(
     isEndless(steps)
       ? inner('a run without a step limit may stop at any time', { schedule: 'inverse-time' })
       : inner('the number of steps is known', { schedule: 'cosine' }),
-    inner(`${WARM_UP_STEPS} steps, or fewer so that a short run reaches its learning rate`, {
-      warmUpSteps: Math.min(
-        WARM_UP_STEPS,
-        isFineTune(file) ? Math.max(1, Math.round(steps / 10)) : Math.floor(steps / 2),
-      ),
-    }),
+    inner(`${WARM_UP_STEPS} steps, or fewer in a short run and where islands share them`, { warmUpSteps }),
+    mayScale && rateScaling(file, usualRate),
     optimizer === 'sgd' && inner("at SGD's high rates, it would shrink the weights too fast", { weightDecay: 0 }),
     outer.strategy === 'scaffold' &&
       inner('SCAFFOLD needs plain SGD, and its local gradients can be large', { sgdMomentum: 0, clipNorm: 10 }),
@@ -120,6 +122,13 @@ export function innerDefaults(
     merging.isTuned && inner('tuned for a new model with this many islands', pretrainingDefaults(file, rate)),
     merging.twoBits && inner('tuned for 2-bit updates', twoBitInnerDefaults(file, merging.innerSteps, usualRate)),
   ];
+}
+
+function rateScaling({ inner: { rate }, outer, islands }: RunFile, usualRate: number): Choice {
+  if (outer.scaleInnerLearningRate !== undefined || !isOwn(rate, usualRate))
+    return because('islands that share the data take fewer steps', 'outer', { scaleInnerLearningRate: true });
+  const notice = `inner.learningRate ${rate} is used as it is, however many islands share the steps. If it was chosen for one machine, set \`outer.scaleInnerLearningRate: true\`.`;
+  return because('the file has its own learning rate', 'outer', {}, islands > 1 ? notice : undefined);
 }
 
 const MAX_RATE_FACTOR = 20;

@@ -26,6 +26,8 @@ export interface Merging {
   readonly hasShortRounds: boolean;
   /** Whether the file has its own outer optimizer, learning rate or momentum. */
   readonly hasOwnStep: boolean;
+  /** Whether this is a new fine-tune with elastic merges, whose islands are assigned their work. */
+  readonly sharesFineTune: boolean;
   readonly isStored: boolean;
 }
 
@@ -123,6 +125,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
     twoBits,
     hasShortRounds: twoBits && innerSteps === byLength && byLength < chooseSettings(shapeOf(file)).innerSteps,
     hasOwnStep: ownSetting(file, { ...preset, ...step }, STEP_KEYS) !== undefined,
+    sharesFineTune: isAuto && optimizer !== undefined && features.assignsWork && !isStored(file),
     isStored: isStored(file),
   };
 }

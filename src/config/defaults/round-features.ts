@@ -63,6 +63,8 @@ interface RoundFeatures {
   readonly hasElasticRates: boolean;
   readonly isMeasured: boolean;
   readonly hasRanges: boolean;
+  /** By ranges or by hand-over. */
+  readonly assignsWork: boolean;
 }
 
 /**
@@ -168,5 +170,6 @@ export function roundFeatures(
     hasElasticRates: outer.elastic ?? (isElasticTune && unsuited === undefined),
     isMeasured,
     hasRanges,
+    assignsWork: hasRanges || handsOver,
   };
 }

@@ -78,13 +78,6 @@ export function fineTunePace(file: RunFile, innerSteps: number, facts: Facts) {
   return { epoch, interval: Math.ceil(Math.max(minInterval, Math.min(epoch, TRAINED_PER_VALIDATED * validated))) };
 }
 
-/** A measured schedule also validates at the end of each epoch, so no interval may end just before that. */
-function pacedMerges({ epoch, interval }: { epoch: number; interval: number }, outer: Job['outer']): number {
-  if (outer.schedule !== 'measured' || interval > Math.ceil(epoch))
-    return Math.max(1, Math.floor(interval / outer.innerSteps));
-  return Math.ceil(epoch / Math.max(1, Math.round(epoch / interval)) / outer.innerSteps);
-}
-
 /**
  * With a measured schedule, validation and checkpoints get a share of the time, unless the file has its own interval.
  * @param job the same run, with the schema's intervals where the file has none
@@ -107,7 +100,9 @@ export function validationDefaults(
   ];
   const usual = (merges: number): number => (hasShortRounds ? 2 * merges : merges);
   const usualReason = hasShortRounds ? 'twice the usual merges, as 2-bit rounds are short' : GENERAL;
-  const min = pace ? pacedMerges(pace, outer) : usual(DEFAULT_MERGE_INTERVALS.evaluation);
+  // A measured schedule also validates at the end of each epoch, so the interval must not end a round before it.
+  const rounded = outer.schedule === 'measured' ? Math.ceil : Math.floor;
+  const min = pace ? Math.max(1, rounded(pace.interval / outer.innerSteps)) : usual(DEFAULT_MERGE_INTERVALS.evaluation);
   const { maxTimeShare = outer.schedule === 'measured' ? DEFAULT_TIME_SHARES.evaluation : undefined } = job.evaluation;
   const evaluation = { ...job.evaluation, everyMerges: min, maxTimeShare };
   const used = facts.data ? validationIntervalOf({ ...job, evaluation, checkpoints }, facts.data.validation) : min;

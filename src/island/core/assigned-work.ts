@@ -14,8 +14,9 @@ export interface RangePosition extends RoundRanges {
 
 export const withRanges = (
   clock: FragmentClock,
-  { ranges, scheduleStride = 1 }: Pick<FragmentCursor, 'ranges' | 'scheduleStride'>,
-): FragmentClock => (ranges === undefined ? clock : { ...clock, lease: { ranges, scheduleStride } });
+  { ranges, scheduleStride = 1, rateFactor }: Pick<FragmentCursor, 'ranges' | 'scheduleStride' | 'rateFactor'>,
+): FragmentClock =>
+  ranges === undefined ? clock : { ...clock, lease: { ranges, scheduleStride, ...(rateFactor && { rateFactor }) } };
 
 export const rangePositionOf = ({ clocks: [clock] }: Pick<IslandState, 'clocks'>): RangePosition | undefined =>
   clock?.lease && { ...clock.lease, steps: clock.steps };

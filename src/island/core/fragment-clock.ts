@@ -28,6 +28,8 @@ export interface RoundRanges {
   readonly ranges: Ranges;
   /** Steps of the learning rate schedule per step of this island. */
   readonly scheduleStride: number;
+  /** Multiplies the learning rate. Absent if 1. */
+  readonly rateFactor?: number;
 }
 
 export interface Overlap {

@@ -106,21 +106,21 @@ export class LocalTrainer implements IslandTrainer {
       }
       await this.#record?.steps(trainer, dataLead);
       this.#place = trainer.steps + 1;
-      trainer.setScheduleLead?.(scheduleLeadOf(assigned, 1));
+      trainer.setScheduleLead?.(scheduleLeadOf(assigned, 1), assigned?.rateFactor);
       running = trainer.step(...batches);
     }
     const place = this.#place - 1;
-    if (mayQueueNext && trainer.queuesSteps === true)
-      await this.#queueAfter(running, dataLead, scheduleLeadOf(assigned, 2));
+    if (mayQueueNext && trainer.queuesSteps === true) await this.#queueAfter(running, dataLead, assigned);
     const { record, ...measured } = await running.catch(async (error: unknown) => {
       // Whatever stopped this step also stops the next.
       await this.#queued?.catch(() => {});
       this.#queued = undefined;
       throw error;
     });
+    const scheduledRate = learningRateAt(assignment.job, place + 1 + scheduleLeadOf(assigned, 1));
     const result = {
       ...measured,
-      learningRate: learningRateAt(assignment.job, place + 1 + scheduleLeadOf(assigned, 1)),
+      learningRate: scheduledRate * (assigned?.rateFactor ?? 1),
       ...(record !== undefined && { retained: await this.#retained.retain(record, place) }),
     };
     if (this.#queued !== undefined) return { ...result, isNextQueued: true };
@@ -134,14 +134,14 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   /** Starts the next step, if its data arrive before the running step ends. */
-  async #queueAfter(running: Promise<StepResult>, dataLead: number, scheduleLead: number): Promise<void> {
+  async #queueAfter(running: Promise<StepResult>, dataLead: number, assigned?: RangePosition): Promise<void> {
     // A failure to load them surfaces in the next call.
     const loading = this.#batchesOf(this.#place, dataLead).catch(() => null);
     const batches = await Promise.race([loading, running.then(() => null)]);
     if (batches === null) return;
     this.#next = undefined;
     this.#place++;
-    this.#ready().trainer.setScheduleLead?.(scheduleLead);
+    this.#ready().trainer.setScheduleLead?.(scheduleLeadOf(assigned, 2), assigned?.rateFactor);
     this.#queued = this.#ready().trainer.step(...batches);
     this.#queued.catch(() => {});
   }

@@ -70,6 +70,7 @@ export class PyTorchTrainer implements TrainingEngine {
   readonly #moved = new Set<string>();
   #step = 0;
   #scheduleLead = 0;
+  #rateFactor = 1;
   #seed: number;
   #tail: Promise<unknown> = Promise.resolve();
   /** The end of the last request other than a step. Steps wait only for it, because Python queues them. */
@@ -132,8 +133,9 @@ export class PyTorchTrainer implements TrainingEngine {
     return this.#step;
   }
 
-  setScheduleLead(steps: number): void {
+  setScheduleLead(steps: number, rateFactor = 1): void {
     this.#scheduleLead = steps;
+    this.#rateFactor = rateFactor;
   }
 
   moveTo(step: number): void {
@@ -150,12 +152,12 @@ export class PyTorchTrainer implements TrainingEngine {
 
   step(...batches: readonly Batch[]): Promise<StepResult> {
     if (this.#privacy !== undefined) return this.#serialized(() => this.#noisyStep(batches, this.#privacy!));
-    const scheduleLead = this.#scheduleLead;
+    const schedule = { scheduleLead: this.#scheduleLead, rateFactor: this.#rateFactor };
     const result = this.#beforeSteps.then(async () => {
       if (this.#moved.size < this.#parameters.size) for (const name of this.#parameters.keys()) this.#moved.add(name);
       const buffer = this.#recording && newWeightsBuffer();
       const { header, payload } = await this.#withBatches(
-        { op: 'step', step: this.#step++, scheduleLead, seed: this.#seed, buffer },
+        { op: 'step', step: this.#step++, ...schedule, seed: this.#seed, buffer },
         batches,
       );
       if (header.interrupted === true) {
@@ -199,7 +201,7 @@ export class PyTorchTrainer implements TrainingEngine {
     }
     for (const name of this.#parameters.keys()) this.#moved.add(name);
     await this.#channel.request(
-      { op: 'apply_gradient', step, scheduleLead: this.#scheduleLead },
+      { op: 'apply_gradient', step, scheduleLead: this.#scheduleLead, rateFactor: this.#rateFactor },
       new Uint8Array(gradient.buffer),
     );
     this.#step++;

@@ -56,6 +56,7 @@ export class Trainer {
   readonly #global: GlobalParameters;
   #step = 0;
   #scheduleLead = 0;
+  #rateFactor = 1;
   /** Optimizer updates so far. Unlike `#step`, it does not count skipped steps. */
   #age = 0;
   #seed: number;
@@ -194,7 +195,7 @@ export class Trainer {
     }
     const learningRateFactor = scheduleFactor(this.#options.schedule, this.#step + this.#scheduleLead);
     this.#age++;
-    await this.#store.update(learningRateFactor, gradientFactor, this.#age);
+    await this.#store.update(this.#rateFactor * learningRateFactor, gradientFactor, this.#age);
     this.#scaler.recordGoodStep();
     return { loss, gradNorm, tokens, skipped: false };
   }
@@ -321,9 +322,10 @@ export class Trainer {
     return this.#step;
   }
 
-  /** Shifts the learning rate schedule of the next steps, which may be by a fraction of a step. */
-  setScheduleLead(steps: number): void {
+  /** Shifts the learning rate schedule of the next steps, which may be by a fraction of a step, and scales it. */
+  setScheduleLead(steps: number, rateFactor = 1): void {
     this.#scheduleLead = steps;
+    this.#rateFactor = rateFactor;
   }
 
   /** Sets the position in the schedule and the data. */

@@ -147,6 +147,12 @@ export const outerFields = {
     .describe(
       "Exponent p of a new model's outer step: the gain η / (1 − μ) of a merge grows as islands^p, and the output matrix and norm weights take the islands' mean. Default: 0.5 for a new language model with the default strategy.",
     ),
+  scaleInnerLearningRate: z
+    .boolean()
+    .optional()
+    .describe(
+      'Multiplies the inner learning rate by the square root of the islands that train in a round, up to twice. Slow islands count less. Default: true for a supervised fine-tune with elastic merges and assigned data ranges, unless it has its own inner.learningRate.',
+    ),
   targetRounds: count(1_000_000)
     .optional()
     .describe(

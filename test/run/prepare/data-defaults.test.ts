@@ -147,6 +147,18 @@ describe('stop.epochs', () => {
     expect(outer.innerSteps * evaluation.everyMerges).toBe(9);
   });
 
+  it('scales the learning rate with the islands, unless the file has its own or the run has begun', async () => {
+    const stop = { epochs: 100 };
+    const job = await jobOf({ islands: 2, stop });
+    expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { scaleInnerLearningRate: true } });
+    expect(sharedJob(job).outer).not.toHaveProperty('scaleInnerLearningRate');
+    const own = await prepare({ islands: 2, stop, inner: { rate: 0.011 } });
+    expect([own.job.outer.scaleInnerLearningRate, own.job.inner.warmUpSteps]).toEqual([undefined, 20]);
+    expect(own.keyEffects.join()).toContain('set `outer.scaleInnerLearningRate: true`');
+    const { scaleInnerLearningRate: _, ...outer } = job.outer;
+    expect((await jobOf({ islands: 2, stop: job.stop, inner: job.inner, outer })).outer).toEqual(outer);
+  });
+
   it('does not validate a round before the end of an epoch, where a measured schedule validates anyway', async () => {
     const mergesWith = async (schedule: string) =>
       (await jobOf({ stop: { epochs: 3 }, outer: { innerSteps: 2, schedule } })).evaluation.everyMerges;

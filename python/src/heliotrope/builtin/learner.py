@@ -184,6 +184,8 @@ class Learner:
         self.steps = 0
         # Steps by which the learning rate schedule is ahead of that, when islands share the run's steps.
         self.schedule_lead = 0.0
+        # Multiplies the scheduled learning rate, when several islands train.
+        self.rate_factor = 1.0
         # Optimizer updates so far, for Adam's bias correction.
         self._age = 0
         self._scale = LossScale.for_precision(self.plan.precision)
@@ -294,7 +296,10 @@ class Learner:
     @property
     def learning_rate(self) -> float:
         """The scheduled value of `inner.learningRate` in the latest step."""
-        return float(self._job["inner"]["rate"]) * schedule_factor(self._job, self.steps + self.schedule_lead)
+        return float(self._job["inner"]["rate"]) * self._learning_rate_factor()
+
+    def _learning_rate_factor(self) -> float:
+        return self.rate_factor * schedule_factor(self._job, self.steps + self.schedule_lead)
 
     def update(self, loss: float, grad_norm: float, tokens: int) -> StepResult:
         """Clip the gradients and update the model, or skip the step if they are not finite."""
@@ -503,7 +508,7 @@ class Learner:
 
     def _update(self, gradient_factor: float) -> None:
         self._age += 1
-        self._state.update(gradient_factor, schedule_factor(self._job, self.steps + self.schedule_lead))
+        self._state.update(gradient_factor, self._learning_rate_factor())
         self._skipped_in_a_row = 0
         if self.plan.precision == "float16":
             self._scale.count_good_step()

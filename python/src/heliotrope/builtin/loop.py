@@ -186,7 +186,7 @@ def _clock(fields: Mapping[str, Any]) -> Clock:
             **fields,
             "handed_in": None if before is None else Work(**before),
             "held_since_s": None,
-            "lease": lease and RoundRanges(join_ranges(lease["ranges"]), lease["schedule_stride"]),
+            "lease": lease and RoundRanges(**{**lease, "ranges": join_ranges(lease["ranges"])}),
         }
     )
 

@@ -105,7 +105,7 @@ class BuiltinTrainer:
         self.steps = place
         self._data_lead = data_lead
         self._assigned = None
-        self.learner.schedule_lead = 0.0
+        self.learner.schedule_lead, self.learner.rate_factor = 0.0, 1.0
 
     def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
         """Continue at step `place`, after the first `steps` batches of the assigned ranges."""
@@ -126,6 +126,7 @@ class BuiltinTrainer:
         if self._assigned is not None:
             self._assigned_steps += 1
             self.learner.schedule_lead = self._assigned_steps * (self._assigned.schedule_stride - 1)
+            self.learner.rate_factor = self._assigned.rate_factor
         return self.learner.step(self._batch("training", number))
 
     def evaluate(self, part: int, of: int) -> Evaluation:

@@ -102,6 +102,7 @@ class Engine:
     def _on_step(self, request: Header, payload: bytearray) -> Reply:
         self._learner.steps = request["step"]
         self._learner.schedule_lead = request.get("scheduleLead", 0.0)
+        self._learner.rate_factor = request.get("rateFactor", 1.0)
         self._learner.reseed(request["seed"])
         recorder = self._recorder
         if recorder is not None:
@@ -132,6 +133,7 @@ class Engine:
     def _on_apply_gradient(self, request: Header, payload: bytearray) -> None:
         self._learner.steps = request["step"]
         self._learner.schedule_lead = request["scheduleLead"]
+        self._learner.rate_factor = request.get("rateFactor", 1.0)
         self._learner.apply_gradient(self._floats(payload))
         self._finish_update()
 

@@ -15,7 +15,8 @@ def ranges_in(message: Message) -> RoundRanges | None:
     """The ranges of a `place` or `lease` message."""
     if "ranges" not in message:
         return None
-    return RoundRanges(join_ranges(message["ranges"]), message.get("scheduleStride", 1.0))
+    stride, rate_factor = message.get("scheduleStride", 1.0), message.get("rateFactor", 1.0)
+    return RoundRanges(join_ranges(message["ranges"]), stride, rate_factor)
 
 
 def assigned_steps_left(clock: Clock) -> int | None:

@@ -36,6 +36,8 @@ class RoundRanges:
     ranges: Ranges
     # Steps of the learning rate schedule per step of this island.
     schedule_stride: float = 1.0
+    # Multiplies the learning rate.
+    rate_factor: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,6 +158,7 @@ class Place(TypedDict):
     dataLead: NotRequired[int]
     ranges: NotRequired[_Ranges]
     scheduleStride: NotRequired[_Stride]
+    rateFactor: NotRequired[_Stride]
     overlapScale: NotRequired[Annotated[float, Limits(0, 1)]]
 
 
@@ -165,7 +166,7 @@ class Lease(TypedDict):
     """Replaces these fields of `place` for the version that the island trains from.
 
     `ranges` are the round's batches, then some of the next round's. The learning rate schedule advances
-    `scheduleStride` steps with each step of this island.
+    `scheduleStride` steps with each step of this island, and `rateFactor` multiplies the learning rate.
     """
 
     kind: Literal["lease"]
@@ -174,6 +175,7 @@ class Lease(TypedDict):
     ranges: _Ranges
     overlapSteps: NotRequired[Counter]
     scheduleStride: NotRequired[_Stride]
+    rateFactor: NotRequired[_Stride]
 
 
 class Missing(TypedDict):

@@ -189,7 +189,7 @@ export function fragmentCursorOf(settings: RunSettings, state: RunState, fragmen
 
 type DataCursor = Pick<
   ControlMessage & { readonly kind: 'place' },
-  'dataLead' | 'ranges' | 'scheduleStride' | 'overlapScale'
+  'dataLead' | 'ranges' | 'scheduleStride' | 'rateFactor' | 'overlapScale'
 >;
 
 /** Where an island reads in its data, in the form that it understands. */
@@ -198,10 +198,15 @@ function dataCursorOf({ expectedIslands }: RunSettings, state: RunState, island:
   const leadOf = (dataLead: number): DataCursor => (dataLead === 0 ? {} : { dataLead });
   if (work === undefined) return leadOf(dataLeadOf(state, island));
   const { follows } = islandOf(state.islands, island)!;
-  const { ranges = [], scheduleStride = 1 } = assignedWorkOf(state, island) ?? {};
+  const { ranges = [], scheduleStride = 1, rateFactor } = assignedWorkOf(state, island) ?? {};
   const { overlapScale } = work;
   if (follows === 'ranges')
-    return { ranges, ...(scheduleStride !== 1 && { scheduleStride }), ...(overlapScale && { overlapScale }) };
+    return {
+      ranges,
+      ...(scheduleStride !== 1 && { scheduleStride }),
+      ...(rateFactor && { rateFactor }),
+      ...(overlapScale && { overlapScale }),
+    };
   const { runStep } = state.fragments[0]!;
   // An island with a shard of its own continues where its merged steps ended.
   const hasShard = follows === undefined && expectedIslands > 1;

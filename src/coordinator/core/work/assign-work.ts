@@ -1,3 +1,4 @@
+import { effectiveIslands, innerRateFactor } from '../../../outer/elastic.ts';
 import { countBatches, joinRanges, MAX_ASSIGNED_RANGES, type Ranges, sliceRanges } from '../../../protocol/ranges.ts';
 import { trainingNames } from '../membership/roster.ts';
 import { lateOf } from '../merge/late-updates.ts';
@@ -141,6 +142,7 @@ function grant(tx: Transition, requests: readonly Request[]): void {
     ...rounds.map(({ kept, steps }, i) => lengths[i]! - Math.max(steps, countBatches(kept))),
   ]);
   const advance = expectedAdvance(tx, rounds);
+  const rateFactor = rateFactorOf(tx, rounds);
   let { waiting } = work;
   const granted: [string, AssignedWork][] = [];
   const unused: Ranges[] = [];
@@ -152,7 +154,8 @@ function grant(tx: Transition, requests: readonly Request[]): void {
     unused.push(all.slice(ranges.length));
     const steps = Math.min(asked, countBatches(ranges));
     const maxOverlapSteps = Math.min(countBatches(ranges) - steps, overlapSteps(tx, island, steps));
-    granted.push([name, { ranges, steps, maxOverlapSteps, scheduleStride: (advance ?? asked) / asked, follows }]);
+    const schedule = { scheduleStride: (advance ?? asked) / asked, ...(rateFactor !== 1 && { rateFactor }) };
+    granted.push([name, { ranges, steps, maxOverlapSteps, ...schedule, follows }]);
     waiting = withoutEntry(waiting, name);
   }
   tx.update({ work: { ...withFreed(work, unused.flat()), leases: withEntries(work.leases, granted), waiting } });
@@ -203,6 +206,14 @@ function overlapSteps({ settings, state }: Transition, { follows }: Island, step
   const plan = currentPlan(settings, state);
   if (plan !== undefined) return plannedOverlapSteps(plan, steps);
   return settings.outer.adaptiveOverlap === true ? steps : 0;
+}
+
+/** Islands count by their steps in the round, as they do in its merge. */
+function rateFactorOf({ settings, state }: Transition, rounds: readonly Request[]): number {
+  if (settings.outer.scaleInnerLearningRate !== true) return 1;
+  const stepsOf = new Map(entriesOf(state.work!.leases).map(([name, { steps }]) => [name, steps]));
+  for (const { island, steps } of rounds) stepsOf.set(island.name, steps);
+  return innerRateFactor(effectiveIslands(trainingNames(state.islands).map((name) => stepsOf.get(name) ?? 0)));
 }
 
 /** The run's steps in this round, over which each island spreads its part of the learning rate schedule. */

@@ -41,6 +41,8 @@ export interface AssignedWork {
   readonly maxOverlapSteps: number;
   /** Steps of the learning rate schedule per step of this island. */
   readonly scheduleStride: number;
+  /** Multiplies the inner learning rate. Absent if 1. */
+  readonly rateFactor?: number;
   readonly follows: RangeSupport | undefined;
 }
 

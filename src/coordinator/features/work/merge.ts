@@ -76,9 +76,10 @@ function serveWaiting(tx: Transition): void {
 
 function sendWork(tx: Transition, name: string): void {
   const { settings, state } = tx;
-  const { version, stepsUntilDue, ranges, scheduleStride } = fragmentCursorOf(settings, state, 0, name);
+  const { version, stepsUntilDue, ranges, scheduleStride, rateFactor } = fragmentCursorOf(settings, state, 0, name);
   if (ranges === undefined) return;
-  const terms = { ...plannedOverlapOf(settings, state, name), ...(scheduleStride && { scheduleStride }) };
+  const schedule = { ...(scheduleStride && { scheduleStride }), ...(rateFactor && { rateFactor }) };
+  const terms = { ...plannedOverlapOf(settings, state, name), ...schedule };
   tx.send(name, { kind: 'lease', version, stepsUntilDue, ranges, ...terms });
 }
 

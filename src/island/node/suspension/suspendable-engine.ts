@@ -171,8 +171,8 @@ export class SuspendableEngine implements TrainingEngine {
     return this.#current.steps;
   }
   /** A suspended engine takes no step, and the caller sets the lead before each. */
-  setScheduleLead(steps: number): void {
-    if (!(this.#current instanceof StoredEngine)) this.#current.setScheduleLead?.(steps);
+  setScheduleLead(steps: number, rateFactor?: number): void {
+    if (!(this.#current instanceof StoredEngine)) this.#current.setScheduleLead?.(steps, rateFactor);
   }
   moveTo(step: number): void {
     this.#current.moveTo(step);

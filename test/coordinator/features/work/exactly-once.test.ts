@@ -178,6 +178,23 @@ it('explicit steps stay the steps of each island, on one order without repeats',
   expect(counter.merged.map(({ batch }) => batch).sort((a, b) => a - b)).toEqual([...Array(3 * 95).keys()]);
 });
 
+it.each([
+  [1, true, undefined],
+  [2, true, 1.41],
+  [6, true, 2],
+  [6, undefined, undefined],
+])('%i equal islands with outer.scaleInnerLearningRate %s get the factor %s', (islands, isScaled, factor) => {
+  const settings = { expectedIslands: 1, awaitedIslands: islands };
+  const outer = { scaleInnerLearningRate: isScaled };
+  const { world } = runOf(0, { islands, chances: {}, stepMs: () => 50, outer, settings });
+  const factors = [];
+  world.watch = ({ name }, { kind }) => {
+    if (name === 'island-1' && kind === 'contribute') factors.push(world.islands[0].state.clocks[0].lease.rateFactor);
+  };
+  world.run();
+  expect(factors.slice(0, 2)).toEqual([factor, factor]);
+});
+
 it('the ledger does not grow with the data or the merges', () => {
   const { world } = runOf(1, { islands: 4, settings: { work: { totalSteps: 4e8 }, steps: 1e8, expectedIslands: 4 } });
   expect(world.run(1_000_000).merges.length).toBeGreaterThan(100);

@@ -43,7 +43,7 @@ const isPlainFineTune = (file: RunFile): boolean =>
  * Briefly pretrained bases of width 64 reach their lowest loss at 8 to 16 times the usual learning rate (`npm run bench
  * gap`, with Muon on adapters and AdamW on all weights). Widths between 64 and 512 were not measured.
  */
-const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
+export const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
   width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;
 
 /** A LoRA run with fewer steps gets a higher learning rate with Muon, up to {@link MAX_SHORT_RUN_FACTOR} times. */

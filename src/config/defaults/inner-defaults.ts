@@ -13,6 +13,7 @@ import {
   isPrivate,
   MAX_MEASURED_WIDTH,
   NARROW,
+  narrowBaseFactor,
   trainsWholeModules,
 } from './fine-tune-defaults.ts';
 import type { Merging } from './outer-defaults.ts';
@@ -83,7 +84,9 @@ export function innerDefaults(
   const { rate = usualRate } = file.inner;
   const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
   const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
-  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file);
+  // Muon's outer gain was fitted on narrow bases, where a higher rate raises the loss (`npm run bench gap`).
+  const isAtLimit = optimizer === 'muon' && narrowBaseFactor(file, facts.width) > 1;
+  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file) && !isAtLimit;
   const scalesRate = outer.scaleInnerLearningRate ?? (mayScale && !isOwn(rate, usualRate));
   const sharers = scalesRate ? Math.min(islands, MAX_INNER_RATE_FACTOR ** 2) : 1;
   const warmUpSteps = isFineTune(file)

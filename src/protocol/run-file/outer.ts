@@ -151,7 +151,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      'Multiplies the inner learning rate by the square root of the islands that train in a round, up to twice. Slow islands count less. Default: true for a supervised fine-tune with elastic merges and assigned data ranges, unless it has its own inner.learningRate.',
+      'Multiplies the inner learning rate by the square root of the islands that train in a round, up to twice. Slow islands count less. Default: true for a supervised fine-tune with elastic merges and assigned data ranges, unless it has its own inner.learningRate, or trains a base with a hidden size below 512 with Muon.',
     ),
   targetRounds: count(1_000_000)
     .optional()

@@ -147,12 +147,13 @@ describe('stop.epochs', () => {
     expect(outer.innerSteps * evaluation.everyMerges).toBe(9);
   });
 
-  it('scales the learning rate with the islands, unless the file has its own or the run has begun', async () => {
+  it('scales the learning rate with the islands, but not Muon’s on a narrow base, the file’s own or a stored one', async () => {
     const stop = { epochs: 100 };
-    const job = await jobOf({ islands: 2, stop });
+    expect((await jobOf({ islands: 2, stop })).outer.scaleInnerLearningRate).toBeUndefined();
+    const job = await jobOf({ islands: 2, stop, inner: { optimizer: 'adamw' } });
     expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { scaleInnerLearningRate: true } });
     expect(sharedJob(job).outer).not.toHaveProperty('scaleInnerLearningRate');
-    const own = await prepare({ islands: 2, stop, inner: { rate: 0.011 } });
+    const own = await prepare({ islands: 2, stop, inner: { optimizer: 'adamw', rate: 0.011 } });
     expect([own.job.outer.scaleInnerLearningRate, own.job.inner.warmUpSteps]).toEqual([undefined, 20]);
     expect(own.keyEffects.join()).toContain('set `outer.scaleInnerLearningRate: true`');
     const { scaleInnerLearningRate: _, ...outer } = job.outer;

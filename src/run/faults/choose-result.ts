@@ -51,7 +51,10 @@ export async function chooseResult(
   let best = first;
   for (const saved of await bestModel.saved(run)) {
     if (!isHostAble) break;
-    if (!isLower(saved.model.loss, lossOf(best)) || (saved.model.merges === state.merges && !hasDiverged)) continue;
+    // The evaluators may have measured their choice on a quantized base, with a higher loss than the host would.
+    const isTheirChoice = !hasDiverged && saved.model.runStep === earlier?.validated?.runStep;
+    const isCandidate = isTheirChoice || isLower(saved.model.loss, lossOf(best));
+    if (!isCandidate || (saved.model.merges === state.merges && !hasDiverged)) continue;
     const other = await measured(await bestModel.weightsOf(prepared, saved));
     if (isLower(lossOf(other), lossOf(best))) best = other;
   }

@@ -1,6 +1,7 @@
 /** Runs without a faulty island. The reference is the same run without fault handling. */
 import { describe, expect, it } from 'vitest';
 import { runStepOf } from '../../../src/coordinator/core/state.ts';
+import { chooseResult } from '../../../src/run/faults/choose-result.ts';
 import { seeds } from '../../soak.ts';
 import type { Volunteer } from './fleets.ts';
 import { evaluate } from './network.ts';
@@ -162,6 +163,19 @@ describe.each([PRIVATE, PUBLIC])('a $kind run with checkpoints.keepBest, on diff
         file === PRIVATE,
       ]);
   });
+});
+
+it('measures the evaluators’ best model on the host, although their base gave it a higher loss', async () => {
+  const model = { merges: 1, runStep: 20, loss: 1.06, accuracy: null };
+  const best = { parameters: new Map(), validated: model };
+  const kept = await chooseResult(
+    { settings: { evaluation: { hasReference: true } }, state: { merges: 2, partTokens: [] } },
+    { job: { checkpoints: { keepBest: true }, data: {} } },
+    { result: async () => best, saved: async () => [{ model }], weightsOf: async () => best },
+    async () => new Map(),
+    async ({ validated }) => ({ loss: validated === undefined ? 1.04 : 1 }),
+  );
+  expect(kept).toMatchObject({ validated: model, measured: { loss: 1 } });
 });
 
 it('does not take a failure of the host for a loss that is not finite', async () => {

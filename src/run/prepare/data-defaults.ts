@@ -9,7 +9,7 @@ import { isDefault } from '../../config/draft.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import { isClassifier, type LanguageConfig, type ModelConfig, titleOf } from '../../ml/models/model.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import { sourcesOf } from '../../protocol/run-file/mixture.ts';
 import { DEFAULT_DPO_BETA, type Job } from '../../protocol/run-file/run-file.ts';
 import { count, integer } from '../../util/format.ts';
@@ -91,7 +91,9 @@ function describeSettings(job: Job, data: Amounts): string {
   const epochs = totalStepsOf(job) / job.islands / stepsPerEpoch(job, data);
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
-  const total = job.islands > 1 && sharesSteps(job) ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
+  const total = job.islands > 1 ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
+  const scaled =
+    job.islands > 1 && job.outer.scaleInnerLearningRate ? ' for one island, and up to twice that for several' : '';
   const settings = [
     ...(isFineTune(job)
       ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : job.model.headOnly ? 'the head alone' : 'all weights']
@@ -100,7 +102,7 @@ function describeSettings(job: Job, data: Amounts): string {
     ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${total}${job.data.private ? '' : ` (${passes})`}`]),
     `batch ${job.batch}`,
     ...('packing' in job.data ? [`context ${integer(job.context)}`] : []),
-    `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}`,
+    `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}${scaled}`,
   ];
   return `Settings: ${settings.join(', ')}.`;
 }

@@ -37,7 +37,7 @@ it.each(['', 'stop: { epochs: 20 }'])('adapts only the settings that the file le
 it('counts epochs with the batch size that it chose', async () => {
   const { targets, chosen } = await prepare(DATA);
   expect(targets).toEqual({ perEpoch: 800, perStep: 128 });
-  expect(chosen).toContain('400 steps (128 epochs), batch 128');
+  expect(chosen).toContain('400 steps per island, 800 in all (128 epochs), batch 128');
   // 16 passes over 800 rows, on two islands with 128 rows per step.
   expect((await prepare(`${DATA}\nstop: { epochs: 16 }`)).job.stop.steps).toBe(50);
 });

@@ -246,7 +246,7 @@ const OUTER: Rules = [
     or: 'lower outer.innerSteps',
   },
   {
-    names: ['outer.scaleInnerLearningRate'],
+    names: ['outer.maxInnerRateFactor'],
     when: (run) =>
       runKindOf(run).name === 'external' || ((run.place !== undefined || run.data.private) && !assignsWork(run)),
     why: 'because it needs assigned data ranges and the built-in training loop',

@@ -59,15 +59,15 @@ const FINE_TUNE = {
 export const fineTuneGain = (optimizer: FineTuneOptimizer, islands: number): number =>
   islands ** FINE_TUNE[optimizer].gainExponent;
 
-/** The factor was not measured above this. */
+/** The default `outer.maxInnerRateFactor`. Higher factors were not measured. */
 export const MAX_INNER_RATE_FACTOR = 2;
 
 /**
- * The factor of `outer.scaleInnerLearningRate`. Islands that share the data multiply the batch and divide the steps, and
- * a stable outer step makes up for only part of that.
+ * The factor of the inner learning rate. Islands that share the data multiply the batch and divide the steps, and a
+ * stable outer step makes up for only part of that.
  */
-export const innerRateFactor = (islands: number): number =>
-  isLone(islands) ? 1 : twoDecimals(Math.min(MAX_INNER_RATE_FACTOR, Math.sqrt(islands)));
+export const innerRateFactor = (islands: number, max: number): number =>
+  isLone(islands) ? 1 : twoDecimals(Math.min(max, Math.sqrt(islands)));
 
 /** Momentum takes this many rounds to pay off in full. A run with fewer gets a higher η in its place. */
 const MOMENTUM_ROUNDS = 32;

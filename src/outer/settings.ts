@@ -32,8 +32,8 @@ export interface OuterSettings {
   readonly elastic?: boolean | undefined;
   /** p of a new model's outer step (`elastic.ts`). Undefined: the table of `strategies.ts`. */
   readonly gainExponent?: number | undefined;
-  /** With assigned ranges, the inner learning rate follows the islands that train (`elastic.ts`). */
-  readonly scaleInnerLearningRate?: boolean | undefined;
+  /** With assigned ranges, the inner learning rate grows with the islands up to this factor (`elastic.ts`). */
+  readonly maxInnerRateFactor?: number | undefined;
   /** A measured schedule shortens the rounds until the run has this many. Undefined: they have `innerSteps` or more. */
   readonly targetRounds?: number | undefined;
   /** Limit of one island's uploads and downloads for merges, in the whole run. */

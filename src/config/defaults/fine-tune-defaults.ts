@@ -1,9 +1,9 @@
 /** The learning rates of supervised and preference fine-tuning, which follow from the base model's width. */
 
-import type { FineTuneOptimizer } from '../../outer/elastic.ts';
+import { type FineTuneOptimizer, MAX_INNER_RATE_FACTOR } from '../../outer/elastic.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
-import { interpolate } from './choice.ts';
+import { interpolate, twoDigits } from './choice.ts';
 import { classifierRate, trainsClassifier } from './classifier-defaults.ts';
 
 export const isFineTune = ({ model, rl }: Pick<RunFile, 'model' | 'rl'>): boolean =>
@@ -43,8 +43,14 @@ const isPlainFineTune = (file: RunFile): boolean =>
  * Briefly pretrained bases of width 64 reach their lowest loss at 8 to 16 times the usual learning rate (`npm run bench
  * gap`, with Muon on adapters and AdamW on all weights). Widths between 64 and 512 were not measured.
  */
-export const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
+const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
   width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;
+
+/** The default `outer.maxInnerRateFactor`. On narrow bases, a higher rate for Muon raises the loss (`bench gap`). */
+export const maxRateFactorOf = (file: RunFile, width: number | undefined): number =>
+  file.inner.optimizer === 'muon' && width !== undefined
+    ? twoDigits(interpolate(width, [NARROW / 2, 4 * NARROW], [1, MAX_INNER_RATE_FACTOR]))
+    : MAX_INNER_RATE_FACTOR;
 
 /** A LoRA run with fewer steps gets a higher learning rate with Muon, up to {@link MAX_SHORT_RUN_FACTOR} times. */
 const SHORT_RUN_STEPS = 72;

@@ -1,4 +1,4 @@
-import { fineTuneGain, MAX_INNER_RATE_FACTOR } from '../../outer/elastic.ts';
+import { fineTuneGain } from '../../outer/elastic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
@@ -12,8 +12,8 @@ import {
   isFineTune,
   isPrivate,
   MAX_MEASURED_WIDTH,
+  maxRateFactorOf,
   NARROW,
-  narrowBaseFactor,
   trainsWholeModules,
 } from './fine-tune-defaults.ts';
 import type { Merging } from './outer-defaults.ts';
@@ -84,11 +84,10 @@ export function innerDefaults(
   const { rate = usualRate } = file.inner;
   const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
   const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
-  // Muon's outer gain was fitted on narrow bases, where a higher rate raises the loss (`npm run bench gap`).
-  const isAtLimit = optimizer === 'muon' && narrowBaseFactor(file, facts.width) > 1;
-  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file) && !isAtLimit;
-  const scalesRate = outer.scaleInnerLearningRate ?? (mayScale && !isOwn(rate, usualRate));
-  const sharers = scalesRate ? Math.min(islands, MAX_INNER_RATE_FACTOR ** 2) : 1;
+  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file);
+  const usualFactor = mayScale ? maxRateFactorOf(file, facts.width) : 1;
+  const hasOwnRate = isOwn(rate, usualRate);
+  const sharers = Math.min(islands, (outer.maxInnerRateFactor ?? (hasOwnRate ? 1 : usualFactor)) ** 2);
   const warmUpSteps = isFineTune(file)
     ? Math.max(1, Math.round(Math.min(WARM_UP_STEPS / sharers, steps / 10)))
     : Math.min(WARM_UP_STEPS, Math.floor(steps / 2));
@@ -112,7 +111,7 @@ export function innerDefaults(
       ? inner('a run without a step limit may stop at any time', { schedule: 'inverse-time' })
       : inner('the number of steps is known', { schedule: 'cosine' }),
     inner(`${WARM_UP_STEPS} steps, or fewer in a short run and where islands share them`, { warmUpSteps }),
-    mayScale && rateScaling(file, usualRate),
+    mayScale && rateScaling(file, usualFactor, hasOwnRate),
     optimizer === 'sgd' && inner("at SGD's high rates, it would shrink the weights too fast", { weightDecay: 0 }),
     outer.strategy === 'scaffold' &&
       inner('SCAFFOLD needs plain SGD, and its local gradients can be large', { sgdMomentum: 0, clipNorm: 10 }),
@@ -127,11 +126,11 @@ export function innerDefaults(
   ];
 }
 
-function rateScaling({ inner: { rate }, outer, islands }: RunFile, usualRate: number): Choice {
-  if (outer.scaleInnerLearningRate !== undefined || !isOwn(rate, usualRate))
-    return because('islands that share the data take fewer steps', 'outer', { scaleInnerLearningRate: true });
-  const notice = `inner.learningRate ${rate} is used as it is, however many islands share the steps. If it was chosen for one machine, set \`outer.scaleInnerLearningRate: true\`.`;
-  return because('the file has its own learning rate', 'outer', {}, islands > 1 ? notice : undefined);
+function rateScaling({ inner: { rate }, outer, islands }: RunFile, factor: number, hasOwnRate: boolean): Choice {
+  if (!hasOwnRate) return because('several islands take fewer steps than one', 'outer', { maxInnerRateFactor: factor });
+  const isLost = outer.maxInnerRateFactor === undefined && islands > 1 && factor > 1;
+  const notice = `inner.learningRate ${rate} does not grow with the islands. If it was chosen for one machine, set \`outer.maxInnerRateFactor: ${factor}\`.`;
+  return because('the file has its own learning rate', 'outer', { maxInnerRateFactor: 1 }, isLost ? notice : undefined);
 }
 
 const MAX_RATE_FACTOR = 20;

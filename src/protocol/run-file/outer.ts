@@ -147,11 +147,13 @@ export const outerFields = {
     .describe(
       "Exponent p of a new model's outer step: the gain η / (1 − μ) of a merge grows as islands^p, and the output matrix and norm weights take the islands' mean. Default: 0.5 for a new language model with the default strategy.",
     ),
-  scaleInnerLearningRate: z
-    .boolean()
+  maxInnerRateFactor: z
+    .number()
+    .min(1)
+    .max(8)
     .optional()
     .describe(
-      'Multiplies the inner learning rate by the square root of the islands that train in a round, up to twice. Slow islands count less. Default: true for a supervised fine-tune with elastic merges and assigned data ranges, unless it has its own inner.learningRate, or trains a base with a hidden size below 512 with Muon.',
+      'The inner learning rate is multiplied by the square root of the islands that train in a round, up to this factor. Slow islands count less. Default: 2 for a supervised fine-tune with elastic merges and assigned data ranges, falling to 1 for Muon at hidden sizes from 512 down to 64; 1 for other runs, and with your own inner.learningRate.',
     ),
   targetRounds: count(1_000_000)
     .optional()

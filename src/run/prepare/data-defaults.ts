@@ -92,8 +92,8 @@ function describeSettings(job: Job, data: Amounts): string {
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const total = job.islands > 1 ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
-  const scaled =
-    job.islands > 1 && job.outer.scaleInnerLearningRate ? ' for one island, and up to twice that for several' : '';
+  const factor = job.islands > 1 ? (job.outer.maxInnerRateFactor ?? 1) : 1;
+  const scaled = factor > 1 ? ` for one island, and up to ${factor} times that for several` : '';
   const settings = [
     ...(isFineTune(job)
       ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : job.model.headOnly ? 'the head alone' : 'all weights']

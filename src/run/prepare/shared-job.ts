@@ -24,7 +24,7 @@ export function sharedJob(job: Job): Job {
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
   const { elastic: _elastic, sliceElements: _sliceElements, fastLinkCodec: _fastLinkCodec, ...merging } = job.outer;
   const { gainExponent: _gain, targetRounds: _rounds, maxTrafficGB: _cap, warmStart: _warm, ...rounds } = merging;
-  const { scaleInnerLearningRate: _scale, ...outer } = rounds;
+  const { maxInnerRateFactor: _factor, ...outer } = rounds;
   // Islands get what these two resolve to: `tokenRows` and `experts`.
   const { trainableTokens: _trainableTokens, expertRank: _expertRank, ...lora } = model.lora ?? {};
   // Islands of version 0.2.0 require `labels`, which an image folder does not have.

@@ -149,14 +149,14 @@ describe('stop.epochs', () => {
 
   it('scales the learning rate with the islands, but not Muon’s on a narrow base, the file’s own or a stored one', async () => {
     const stop = { epochs: 100 };
-    expect((await jobOf({ islands: 2, stop })).outer.scaleInnerLearningRate).toBeUndefined();
+    expect((await jobOf({ islands: 2, stop })).outer.maxInnerRateFactor).toBe(1);
     const job = await jobOf({ islands: 2, stop, inner: { optimizer: 'adamw' } });
-    expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { scaleInnerLearningRate: true } });
-    expect(sharedJob(job).outer).not.toHaveProperty('scaleInnerLearningRate');
+    expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 2 } });
+    expect(sharedJob(job).outer).not.toHaveProperty('maxInnerRateFactor');
     const own = await prepare({ islands: 2, stop, inner: { optimizer: 'adamw', rate: 0.011 } });
-    expect([own.job.outer.scaleInnerLearningRate, own.job.inner.warmUpSteps]).toEqual([undefined, 20]);
-    expect(own.keyEffects.join()).toContain('set `outer.scaleInnerLearningRate: true`');
-    const { scaleInnerLearningRate: _, ...outer } = job.outer;
+    expect([own.job.outer.maxInnerRateFactor, own.job.inner.warmUpSteps]).toEqual([1, 20]);
+    expect(own.keyEffects.join()).toContain('set `outer.maxInnerRateFactor: 2`');
+    const { maxInnerRateFactor: _, ...outer } = job.outer;
     expect((await jobOf({ islands: 2, stop: job.stop, inner: job.inner, outer })).outer).toEqual(outer);
   });
 

@@ -210,10 +210,14 @@ function overlapSteps({ settings, state }: Transition, { follows }: Island, step
 
 /** Islands count by their steps in the round, as they do in its merge. */
 function rateFactorOf({ settings, state }: Transition, rounds: readonly Request[]): number {
-  if (settings.outer.scaleInnerLearningRate !== true) return 1;
+  const { maxInnerRateFactor = 1 } = settings.outer;
+  if (maxInnerRateFactor === 1) return 1;
   const stepsOf = new Map(entriesOf(state.work!.leases).map(([name, { steps }]) => [name, steps]));
   for (const { island, steps } of rounds) stepsOf.set(island.name, steps);
-  return innerRateFactor(effectiveIslands(trainingNames(state.islands).map((name) => stepsOf.get(name) ?? 0)));
+  return innerRateFactor(
+    effectiveIslands(trainingNames(state.islands).map((name) => stepsOf.get(name) ?? 0)),
+    maxInnerRateFactor,
+  );
 }
 
 /** The run's steps in this round, over which each island spreads its part of the learning rate schedule. */

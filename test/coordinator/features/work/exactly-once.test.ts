@@ -179,13 +179,13 @@ it('explicit steps stay the steps of each island, on one order without repeats',
 });
 
 it.each([
-  [1, true, undefined],
-  [2, true, 1.41],
-  [6, true, 2],
+  [1, 2, undefined],
+  [2, 2, 1.41],
+  [6, 2, 2],
   [6, undefined, undefined],
-])('%i equal islands with outer.scaleInnerLearningRate %s get the factor %s', (islands, isScaled, factor) => {
+])('%i equal islands with outer.maxInnerRateFactor %s get the factor %s', (islands, max, factor) => {
   const settings = { expectedIslands: 1, awaitedIslands: islands };
-  const outer = { scaleInnerLearningRate: isScaled };
+  const outer = { maxInnerRateFactor: max };
   const { world } = runOf(0, { islands, chances: {}, stepMs: () => 50, outer, settings });
   const factors = [];
   world.watch = ({ name }, { kind }) => {

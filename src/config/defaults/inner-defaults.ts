@@ -127,10 +127,11 @@ export function innerDefaults(
 }
 
 function rateScaling({ inner: { rate }, outer, islands }: RunFile, factor: number, hasOwnRate: boolean): Choice {
-  if (!hasOwnRate) return because('several islands take fewer steps than one', 'outer', { maxInnerRateFactor: factor });
+  const reason = factor > 1 ? 'several islands take fewer steps than one' : 'Muon gains nothing on so narrow a base';
+  if (!hasOwnRate) return because(reason, 'outer', { maxInnerRateFactor: factor });
   const isLost = outer.maxInnerRateFactor === undefined && islands > 1 && factor > 1;
   const notice = `inner.learningRate ${rate} does not grow with the islands. If it was chosen for one machine, set \`outer.maxInnerRateFactor: ${factor}\`.`;
-  return because('the file has its own learning rate', 'outer', { maxInnerRateFactor: 1 }, isLost ? notice : undefined);
+  return because('inner.learningRate is set', 'outer', { maxInnerRateFactor: 1 }, isLost ? notice : undefined);
 }
 
 const MAX_RATE_FACTOR = 20;

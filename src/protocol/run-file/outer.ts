@@ -153,7 +153,7 @@ export const outerFields = {
     .max(8)
     .optional()
     .describe(
-      'The inner learning rate is multiplied by the square root of the islands that train in a round, up to this factor. Slow islands count less. Default: 2 for a supervised fine-tune with elastic merges and assigned data ranges, falling to 1 for Muon at hidden sizes from 512 down to 64; 1 for other runs, and with your own inner.learningRate.',
+      'The inner learning rate is multiplied by the square root of the islands that train in a round, up to this factor. Slow islands count less. It needs assigned data ranges. Default: 2 for a supervised fine-tune with elastic merges, falling to 1 for Muon at hidden sizes from 512 down to 64; 1 for other runs, and with your own inner.learningRate.',
     ),
   targetRounds: count(1_000_000)
     .optional()

@@ -8,8 +8,9 @@ import { DEFAULT_EPOCHS, stepsPerEpoch } from '../../config/defaults/length-defa
 import { isDefault } from '../../config/draft.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import { isClassifier, type LanguageConfig, type ModelConfig, titleOf } from '../../ml/models/model.ts';
+import { innerRateFactor } from '../../outer/elastic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { totalStepsOf } from '../../protocol/run-file/job.ts';
+import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
 import { sourcesOf } from '../../protocol/run-file/mixture.ts';
 import { DEFAULT_DPO_BETA, type Job } from '../../protocol/run-file/run-file.ts';
 import { count, integer } from '../../util/format.ts';
@@ -92,8 +93,8 @@ function describeSettings(job: Job, data: Amounts): string {
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const total = job.islands > 1 ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
-  const factor = job.islands > 1 ? (job.outer.maxInnerRateFactor ?? 1) : 1;
-  const scaled = factor > 1 ? ` for one island, and up to ${factor} times that for several` : '';
+  const factor = assignsWork(job) ? innerRateFactor(job.islands, job.outer.maxInnerRateFactor ?? 1) : 1;
+  const scaled = factor > 1 ? ` (multiplied by ${factor} while ${job.islands} equal islands train)` : '';
   const settings = [
     ...(isFineTune(job)
       ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : job.model.headOnly ? 'the head alone' : 'all weights']

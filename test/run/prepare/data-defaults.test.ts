@@ -153,6 +153,10 @@ describe('stop.epochs', () => {
     const job = await jobOf({ islands: 2, stop, inner: { optimizer: 'adamw' } });
     expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 2 } });
     expect(sharedJob(job).outer).not.toHaveProperty('maxInnerRateFactor');
+    const chosenWith = async (schedule: string) =>
+      (await prepare({ islands: 2, outer: { schedule, maxInnerRateFactor: 8 }, stop: { steps: 50 } })).chosen;
+    expect(await chosenWith('measured')).toContain('multiplied by 1.41');
+    expect(await chosenWith('fixed')).not.toContain('multiplied');
     const own = await prepare({ islands: 2, stop, inner: { optimizer: 'adamw', rate: 0.011 } });
     expect([own.job.outer.maxInnerRateFactor, own.job.inner.warmUpSteps]).toEqual([1, 20]);
     expect(own.keyEffects.join()).toContain('set `outer.maxInnerRateFactor: 2`');

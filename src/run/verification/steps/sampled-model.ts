@@ -51,7 +51,9 @@ export class SampledModel {
     this.#indices = { sample: weightIndicesOf(elements), secret: sampleIndices(elements, SECRET_SAMPLES, secretSeed) };
     const specs = new Map(parametersOf(model).map((spec) => [spec.name, spec]));
     const trained = layout.tensors.map(({ name }) => specs.get(name)!);
-    this.#isOneStep = stepBoundOf(trained, this.#indices.sample, trainingOf(job, model).optimizer, job.inner.clipNorm);
+    const { optimizer } = trainingOf(job, model);
+    const { maxInnerRateFactor = 1 } = job.outer;
+    this.#isOneStep = stepBoundOf(trained, this.#indices.sample, optimizer, job.inner.clipNorm, maxInnerRateFactor);
     this.terms = { runSteps: job.stop.steps, answerBytes: 4 * elements };
     const rows = job.batch * (job.dpo === undefined ? 1 : 2);
     this.tokensPerStep = rows * ('contextLength' in model ? job.context : 1);

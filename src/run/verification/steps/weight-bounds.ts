@@ -18,19 +18,24 @@ const MAX_LARGE_SHARE = 0.25;
 const MAX_SINGULAR_VALUE = 1.25;
 const ROUNDING = 1e-6;
 
-/** @param specs the trainable tensors, in the order that `indices` refers to */
+/**
+ * @param specs the trainable tensors, in the order that `indices` refers to
+ * @param maxRateFactor the highest factor of the learning rate that the host sends to islands
+ */
 export function stepBoundOf(
   specs: readonly ParameterSpec[],
   indices: readonly number[],
   optimizer: InnerOptimizer,
   clipNorm: number,
+  maxRateFactor: number,
 ): StepBound {
   const elements = specs.reduce((sum, spec) => sum + elementsOf(spec), 0);
   let [tensor, end] = [-1, 0];
   const limits = indices.map((index) => {
     while (index >= end) end += elementsOf(specs[++tensor]!);
     const spec = specs[tensor]!;
-    const rate = optimizer.kind === 'muon' && ruleOf(optimizer, spec) === 'adamw' ? optimizer.adamRate : optimizer.rate;
+    const usesAdamRate = optimizer.kind === 'muon' && ruleOf(optimizer, spec) === 'adamw';
+    const rate = maxRateFactor * (usesAdamRate ? optimizer.adamRate : optimizer.rate);
     const direction = maxRmsOf(optimizer, spec, clipNorm / Math.sqrt(elements));
     return { absolute: MAX_RMS_MULTIPLE * rate * direction, relative: rate * decayOf(optimizer, spec) + ROUNDING };
   });

@@ -190,9 +190,12 @@ it('a step of Muon is bounded by the root mean square of a semi-orthogonal matri
   const adam = { betas: [0.9, 0.95], epsilon: 1e-8, adamRate: 1 } as const;
   const muon = { kind: 'muon', rate: 0.01, momentum: 0.95, weightDecay: 0, ...adam } as const;
   const spec = { name: 'a', shape: [16, 4_096], role: 'matrix', layout: 'out-in', init: { kind: 'zeros' } } as const;
-  const isOneStep = stepBoundOf([spec as never], [...Array(128).keys()], muon, 1);
+  const isOneStep = stepBoundOf([spec as never], [...Array(128).keys()], muon, 1, 1);
   // 16 orthonormal rows of 4,096 elements have a root mean square of 1/64.
   expect(isOneStep(at(1), at(1 + 0.01 / 64))).toBe(true);
   expect(isOneStep(at(1), at(1 + (6 * 0.01) / 64))).toBe(false);
   expect(isOneStep(at(1), at(Number.NaN))).toBe(false);
+  // With 36 islands, the host asks for six times the learning rate.
+  const isScaledStep = stepBoundOf([spec as never], [...Array(128).keys()], muon, 1, 6);
+  expect([6, 36].map((factor) => isScaledStep(at(1), at(1 + (factor * 0.01) / 64)))).toEqual([true, false]);
 });

@@ -202,3 +202,14 @@ it.each<[Mapping, string]>([
 ])('warns of a learning rate that is far from the default: %#', (written, notice) => {
   expect(resolve(written, textFacts()).notices).toContainEqual(expect.stringContaining(notice));
 });
+
+it.each<[Mapping, boolean]>([
+  [{ islands: 2 }, true],
+  [{ islands: 1, outer: { handOver: true } }, true],
+  [{ islands: 1 }, false],
+  [{ islands: 2, outer: { maxInnerRateFactor: 1 } }, false],
+])('says that a written learning rate is not scaled, if islands may share the run: %j', (more, isAnnounced) => {
+  const { job, notices } = resolve({ ...LORA, inner: { rate: 1e-4 }, ...more }, textFacts(2e6, 4_096));
+  expect(job.outer.maxInnerRateFactor).toBe(1);
+  expect(notices.join().includes('does not grow with the islands')).toBe(isAnnounced);
+});

@@ -129,7 +129,8 @@ export function innerDefaults(
 function rateScaling({ inner: { rate }, outer, islands }: RunFile, factor: number, hasOwnRate: boolean): Choice {
   const reason = factor > 1 ? 'several islands take fewer steps than one' : 'Muon gains nothing on so narrow a base';
   if (!hasOwnRate) return because(reason, 'outer', { maxInnerRateFactor: factor });
-  const isLost = outer.maxInnerRateFactor === undefined && islands > 1 && factor > 1;
+  // A community's job is planned for one island, and sets `handOver` to share its steps among any number.
+  const isLost = outer.maxInnerRateFactor === undefined && (islands > 1 || outer.handOver === true) && factor > 1;
   const notice = `inner.learningRate ${rate} does not grow with the islands. If it was chosen for one machine, set \`outer.maxInnerRateFactor: ${factor}\`.`;
   return because('inner.learningRate is set', 'outer', { maxInnerRateFactor: 1 }, isLost ? notice : undefined);
 }

@@ -254,6 +254,10 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
       job.outer.secureAggregation !== undefined,
       'The estimate leaves out the time for masks and the traffic of their key shares, which one island cannot measure.',
     ),
+    ...when(
+      job.data.private,
+      "The estimate counts the data on this machine. With `serve`, an epoch depends on the sites' own data.",
+    ),
     ...when(job.outer.sampling !== undefined, 'The estimate assumes that every island trains in every round.'),
     ...when(job.islands > 8, `${job.islands} islands: beyond 8, additional islands have diminishing returns.`),
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),

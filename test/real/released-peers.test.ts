@@ -96,6 +96,28 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
   });
 });
 
+it.each(RELEASES.filter(({ protocol }) => protocol >= 7))(
+  '$commit joins a fine-tune whose learning rate grows with the islands',
+  async ({ commit }) => {
+    const { folder, serve, join, summary } = workspace(2);
+    writeTinyBase('llama', path.join(folder, 'base'));
+    const inner = { optimizer: 'adamw', rate: 0.01, warmUpSteps: 2, schedule: 'constant' };
+    const outer = { quorum: 2, maxInnerRateFactor: 2, dataAssignment: 'ranges' };
+    const job = { name: 'mixed', data: 'text.txt', model: { base: 'base', lora: { rank: 2 } }, inner, outer };
+    const length = { islands: 2, context: 4, stop: { steps: 60 } };
+    writeFileSync(path.join(folder, 'mixed.yaml'), JSON.stringify({ ...job, ...length }));
+    const host = serve(ROOT);
+    const link = await host.link();
+    await Promise.all([host, join(checkOut(commit), link, 'old'), join(ROOT, link, 'new')].map((p) => p.succeeds()));
+    const { status, validationLoss, islandDetails } = summary();
+    expect(status).toBe('finished');
+    expect(islandDetails.map(({ joins }) => joins)).toEqual([1, 1]);
+    expect(validationLoss.after).toBeLessThan(validationLoss.before!);
+    expect(host.stdout).toMatch(/"kind":"merge".*"island":"old"/);
+    expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
+  },
+);
+
 describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with tables,', ({ commit, version }) => {
   const readsBins = !['0.2.0', '0.3.0'].includes(version);
   const options = { timeout: 600_000 };

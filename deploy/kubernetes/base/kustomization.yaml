@@ -3,4 +3,4 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [coordinator.yaml, service.yaml]
-images: [{ name: heliotrope, newName: registry.example.org/heliotrope, newTag: "0.6.0" }]
+images: [{ name: heliotrope, newName: registry.example.org/heliotrope, newTag: "0.7.0" }]

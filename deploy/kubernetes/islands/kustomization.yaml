@@ -3,4 +3,4 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [islands.yaml]
-images: [{ name: heliotrope-island, newName: registry.example.org/heliotrope-island, newTag: "0.6.0" }]
+images: [{ name: heliotrope-island, newName: registry.example.org/heliotrope-island, newTag: "0.7.0" }]

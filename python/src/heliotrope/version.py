@@ -1,3 +1,3 @@
 """The package version, equal to that of the Heliotrope release."""
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"

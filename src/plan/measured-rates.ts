@@ -11,7 +11,7 @@ export const COORDINATOR_VALUES_PER_S = (8 * 1e8) / 8.4;
 
 /**
  * One merge worker, from four uploads in the bucket to the broadcast in the bucket: 4 × 3.12 B values took 208 s on two
- * cores that also ran the S3 server (`npm run bench clusters -- --only worker`).
+ * Xeon cores that also ran the S3 server (`npm run bench clusters -- --only worker`).
  */
 export const WORKER_VALUES_PER_S = 60e6;
 

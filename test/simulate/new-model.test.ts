@@ -49,12 +49,12 @@ it('gives an island that returns from a crash an optimizer state, and counts its
 
 it('estimates the traffic with and without a cap', async () => {
   const folder = scratch();
-  const estimate = async (outer: object) => {
+  const estimate = async (outer: object, islands?: number) => {
     const file = path.join(folder, 'run.yaml');
     const data = { paths: path.join(ROOT, 'data/austen/persuasion.txt') };
     writeFileSync(file, JSON.stringify({ ...runFile(outer, { totalSteps: 3_072 }), data }));
     return planLines(
-      (await planRun(file, undefined, {
+      (await planRun(file, islands, {
         environment: { ...process.env, HELIOTROPE_HOME: folder },
         signal: new AbortController().signal,
       }))!,
@@ -66,4 +66,5 @@ it('estimates the traffic with and without a cap', async () => {
   const capped = await estimate({ maxTrafficGB: (12.5 * ROUND_BYTES) / 1e9 });
   expect(capped).toMatch(/12 merges of 12.9 kB.*\n.*capped at 198 kB/);
   expect(capped).toContain('outer.maxTrafficGB turns off outer.warmStart');
+  expect(await estimate({ maxTrafficGB: 0.001 }, 1)).toMatch(/capped at 1.00 MB.*turns off the backups/s);
 });

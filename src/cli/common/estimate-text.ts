@@ -70,6 +70,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string, col
     `  ${name}`.padEnd(LABEL_COLUMNS) +
     (columns ? wrapped(text, columns - LABEL_COLUMNS).join(`\n${' '.repeat(LABEL_COLUMNS)}`) : text);
   const isAlone = plan.islands === 1;
+  const hasTraffic = !isAlone || plan.outer.maxTrafficGB !== undefined;
   const ifShared = (text: string): string => (isAlone ? '' : text);
   const unit = plan.vocabularySize === null ? 'examples' : 'tokens';
   return [
@@ -97,7 +98,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string, col
       'disk',
       `${bytes(plan.diskBytes)}${ifShared(', if all islands are on this machine')}: checkpoints and the model`,
     ),
-    ...(isAlone ? [] : exchangeLines(plan).map((line, i) => fact(i === 0 ? 'exchange' : '', line))),
+    ...(hasTraffic ? exchangeLines(plan) : []).map((line, i) => fact(i === 0 ? 'exchange' : '', line)),
     fact(
       'speed',
       `${integer(plan.tokensPerS)} ${unit}/s${ifShared(' per island')} on ${count(plan.threadsPerIsland, 'thread')} (measured)`,

@@ -133,6 +133,11 @@ export function roundFeatures(
           'another machine can continue the run',
           exact ?? conflictOf('hand-over', run) ?? shards,
         ));
+  if (handsOver && outer.maxTrafficGB !== undefined) {
+    const notice =
+      'outer.maxTrafficGB turns off the backups of the optimizer state, so a crash may lose it. A hand-over still transfers the state, outside the cap.';
+    choices.push(because('backups would exceed the traffic cap', 'outer', {}, notice));
+  }
 
   const elastic = { elastic: true, innerSteps: run.outer.innerSteps };
   const isShortened = elasticInnerSteps(elastic, stop.totalSteps, islands) < elastic.innerSteps;

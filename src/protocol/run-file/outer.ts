@@ -164,7 +164,7 @@ export const outerFields = {
     .max(1e9)
     .optional()
     .describe(
-      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. The run needs a number of steps or epochs. Downloads of the model and the data are not counted. Default: no cap.',
+      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. The run needs a number of steps or epochs. Downloads of the model and the data are not counted, nor the optimizer state at a hand-over, whose periodic backups the cap turns off. Default: no cap.',
     ),
   warmStart: z
     .boolean()

@@ -149,7 +149,12 @@ class HandOvers {
     const peer = this.#context.peer(island);
     // An island on the host's own disk keeps its checkpoints in the run's folder.
     if (peer === undefined || peer.capabilities.includes('files') || this.#obstacleOf(peer) !== undefined) return;
-    if (this.uploads.isBackupDue) void this.uploads.request(peer, merges);
+    if (this.#isBackupDue) void this.uploads.request(peer, merges);
+  }
+
+  /** A traffic cap is spent on merges, which are several times smaller than a backup. */
+  get #isBackupDue(): boolean {
+    return this.#context.options.settings.measured?.maxRounds === undefined && this.uploads.isBackupDue;
   }
 
   relieve(island: string): void {
@@ -198,7 +203,7 @@ class HandOvers {
       await this.uploads.request(peer, merges, true);
       if (await this.#hasKept(peer)) this.#pausedAtMerges = merges;
       // The backups keep their schedule, in case the machine never returns.
-      if (!this.uploads.isBackupDue) return;
+      if (!this.#isBackupDue) return;
     }
     const hasState = isCurrent || (await this.#hasKept(peer));
     if (hasState && !(await this.#isStored()) && this.#mayAsk(peer)) await this.uploads.request(peer, merges);

@@ -56,6 +56,23 @@ async function withStoredState() {
   return island;
 }
 
+it.each([
+  [undefined, true],
+  [10, false],
+])('with a traffic cap of %s merges, a merge is followed by a backup: %s', async (maxRounds, isBackedUp) => {
+  const measured = { warmUpMs: 1e9, trainedParameters: ELEMENTS, maxRounds };
+  run = await hosted({}, { elements: ELEMENTS, leaseMs: 600_000, rest: { handsOver: true, measured, ...UNVALIDATED } });
+  onTestFinished(() => run.close());
+  const island = await ready('attic');
+  await island.hears('start');
+  island.say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
+  await island.hears('pull');
+  await island.contribute(new Uint8Array(4 * ELEMENTS));
+  // The request for a backup precedes the merged model.
+  await island.until(() => island.frames.some((frame) => frame.includes('"kind":"merged"')));
+  expect(island.told.some(({ kind }) => kind === 'send-optimizer')).toBe(isBackedUp);
+});
+
 it('the next island gets the stored state in parts', async () => {
   (await withStoredState()).say({ kind: 'leaving', reason: 'done' });
   const next = await ready('barn');

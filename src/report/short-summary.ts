@@ -165,13 +165,14 @@ function resultFacts(s: Summary): readonly Fact[] {
   const note = s.isLossUnconfirmed ? undefined : s.lossNotice;
   const savedStep = s.best?.step ?? s.diverged?.keptStep ?? s.steps;
   const isLast = savedStep === (s.checkpointStep ?? s.steps);
+  const unit = summaryProgressOf(s).steps > s.steps && s.islands > 1 ? ' per island' : '';
   const by = measurerOf(s) === undefined ? '' : `, measured by ${measurerOf(s)}`;
   const text =
     name === 'training loss'
       ? `${loss(after)} (the run had no validation)`
       : (before ?? after) === null && !s.isLossUnconfirmed
         ? `unknown${s.privateData === true ? ', because no site sent a score' : ''}`
-        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${measuredBaseOf(s)}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)})`}`;
+        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${measuredBaseOf(s)}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)}${unit})`}`;
   return [
     { priority: 'essential', label: name, text, fit: 'wrap' },
     ...(second === null || s.accuracy === null

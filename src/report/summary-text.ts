@@ -187,7 +187,7 @@ function trafficText(s: Summary): string {
       : initial === 0
         ? ''
         : `, after an initial download of ${bytes(initial)}`;
-  return `${bytes(trainingBytesOf(s))} per island${download}; per-step data-parallel in float32: ${bytes(usual)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`;
+  return `${bytes(trainingBytesOf(s))} per island${s.islands > 1 ? ' on average' : ''}${download}; per-step data-parallel in float32: ${bytes(usual)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`;
 }
 
 const MAX_ISLAND_LINES = 8;

@@ -83,6 +83,10 @@ const KINDS: Readonly<Record<string, readonly [fields: object, told: RegExp]>> =
   ],
   'an endless answer': [{ samples: { ...FINE_TUNE.samples, ending: 'endless' } }, /does not end its answers/],
   'an earlier best step': [{ best: { step: 8, lastLoss: 0.9 } }, /from step 8/],
+  'an earlier best step of two islands': [
+    { islands: 2, best: { step: 8, lastLoss: 0.9 }, work: { steps: 44, plannedSteps: 44 } },
+    /44 steps.*from step 8 per island/,
+  ],
   'a worse model': [{ validationLoss: { before: 1, after: 2 } }, /worse than the initial one/],
   'an unconfirmed loss': [
     {

@@ -31,9 +31,9 @@ it('explains an initial loss that differs from the one printed at step 0', () =>
 it.each([
   [
     281e6,
-    '30.0 MB per island, after an initial download of 281 MB; per-step data-parallel in float32: 430 MB (14× more)',
+    '30.0 MB per island on average, after an initial download of 281 MB; per-step data-parallel in float32: 430 MB (14× more)',
   ],
-  [undefined, '311 MB per island, including the initial download;'],
+  [undefined, '311 MB per island on average, including the initial download;'],
 ])('tells an initial download of %s bytes from the traffic of training', (initial, expected) => {
   const traffic = { islands: 2, bytesPerIsland: 311e6, bytesPerIslandDataParallel: 430e6 };
   expect(reportWith({ ...traffic, bytesPerIslandInitial: initial as number })).toContain(expected);

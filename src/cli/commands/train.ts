@@ -241,7 +241,7 @@ export async function trainLocally(
     onFolder?.(event.folder);
     const earlier = file === undefined ? unlessDamaged(() => readStoredSummary(event.folder)) : undefined;
     const step = (earlier?.steps === event.fromStep ? earlier.checkpointStep : undefined) ?? event.fromStep;
-    if (step > 0) display.say(`resuming after step ${integer(step)}`);
+    if (step > 0) display.say(`resuming after step ${integer(step)}${event.islands > 1 ? ' per island' : ''}`);
     if (event.keptAs !== null && isInterrupted(event.keptAs))
       display.say(`to resume the earlier run: heliotrope train --resume ${runArgument(event.keptAs)}`);
   };

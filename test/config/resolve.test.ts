@@ -213,3 +213,11 @@ it.each<[Mapping, boolean]>([
   expect(job.outer.maxInnerRateFactor).toBe(1);
   expect(notices.join().includes('does not grow with the islands')).toBe(isAnnounced);
 });
+
+it('leaves the rule of a new model as it is when the factor of the learning rate is written', () => {
+  const [usual, written] = [{}, { maxInnerRateFactor: 1 }].map((outer) =>
+    resolve({ ...TEXT, islands: 2, outer }, textFacts()),
+  );
+  expect(written!.job.outer).toEqual({ ...usual!.job.outer, maxInnerRateFactor: 1 });
+  expect(written!.notices).toEqual(usual!.notices);
+});

@@ -229,6 +229,7 @@ export const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFil
   'targetRounds',
   'maxTrafficGB',
   'warmStart',
+  'maxInnerRateFactor',
   'adaptiveOverlap',
   'sliceElements',
   'fastLinkCodec',

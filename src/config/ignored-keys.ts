@@ -11,6 +11,7 @@ import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/set
 import { isEndless } from '../protocol/run-file/endless.ts';
 import {
   assignsWork,
+  handsOver,
   hasValidationData,
   holdsOutOwn,
   startsWarm,
@@ -250,6 +251,11 @@ const OUTER: Rules = [
     when: (run) =>
       runKindOf(run).name === 'external' || ((run.place !== undefined || run.data.private) && !assignsWork(run)),
     why: 'because it needs assigned data ranges and the built-in training loop',
+  },
+  {
+    names: ['outer.warmStart'],
+    when: (run) => handsOver(run) && run.outer.warmStart === true && run.outer.maxTrafficGB !== undefined,
+    why: 'because outer.maxTrafficGB turns off the backups from which a run with hand-over takes the state',
   },
   {
     names: ['outer.warmStart'],

@@ -28,6 +28,7 @@ it.each([
   [{ maxTrafficGB: 1e-5 }, undefined, /pays for fewer than the 2 merges/],
   [{ maxTrafficGB: 1e-4, startSteps: 30, schedule: 'measured' }, undefined, /fewer than the 32 merges/],
   [{ maxTrafficGB: 1, innerSteps: 7 }, undefined, /needs the measured schedule/],
+  [{ maxTrafficGB: 1, schedule: 'measured', fragments: 2 }, undefined, /which is off: .*outer.fragments/],
   [{ maxTrafficGB: 1 }, { minutes: 5 }, /no known number of steps/],
   [{ gainExponent: 1, strategy: 'diloco' }, undefined, /which this run does not use/],
 ])('refuses a setting that it cannot honor: %j', async (outer, stop, what) => {

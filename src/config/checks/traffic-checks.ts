@@ -16,13 +16,19 @@ export function checkTrafficCap(job: Job, fragments: readonly Fragment[]): void 
   const [keys, setting] = [['outer.maxTrafficGB'], `outer.maxTrafficGB ${outer.maxTrafficGB}`];
   const minRounds = MIN_ROUNDS + outer.startSteps;
   const minBytes = maxTrafficBytes(outer, fragments, minRounds);
+  const conflict = whyOff('measured-schedule', { ...job, outer: { ...outer, schedule: 'measured' } });
   enforce([
     {
-      broken: outer.schedule !== 'measured' || whyOff('measured-schedule', job) !== undefined,
+      broken: conflict !== undefined,
+      keys,
+      what: `${setting} needs the measured schedule, which is off: ${conflict?.reason}.`,
+      remedy: 'Remove the cap, and raise outer.innerSteps to lower the traffic.',
+    },
+    {
+      broken: outer.schedule !== 'measured',
       keys,
       what: `${setting} needs the measured schedule, but this run's rounds have a fixed length.`,
-      remedy:
-        'Set `outer.schedule: measured` if the rounds are synchronous. Or remove the cap, and raise outer.innerSteps.',
+      remedy: 'Set `outer.schedule: measured`. Or remove the cap, and raise outer.innerSteps.',
     },
     {
       broken: isEndless(stop.steps),

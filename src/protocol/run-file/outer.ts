@@ -158,13 +158,13 @@ export const outerFields = {
   targetRounds: count(1_000_000)
     .optional()
     .describe(
-      'With the measured schedule, rounds get shorter than innerSteps until the run has about this many, as far as no island has to wait. 1 turns that off. Default: 256 for a new language model with the default strategy and innerSteps.',
+      'With the measured schedule, rounds get shorter than innerSteps until the run has about this many, as far as no island has to wait. 1 turns that off. A run of only a few minutes keeps its usual rounds. Default: 256 for a new language model with the default strategy and innerSteps.',
     ),
   maxTrafficGB: positive
     .max(1e9)
     .optional()
     .describe(
-      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. The run needs a number of steps or epochs. Downloads of the model and the data are not counted, nor the optimizer state at a hand-over, whose periodic backups the cap turns off. Default: no cap.',
+      'Traffic cap for metered links: the most gigabytes that one island uploads and downloads for merges in the whole run. The measured schedule lengthens the rounds to keep it, which raises the loss. With any cap, it plans the rounds from the start, also in a short run. The run needs a number of steps or epochs. Downloads of the model and the data are not counted, nor the optimizer state at a hand-over, whose periodic backups the cap turns off. Default: no cap.',
     ),
   warmStart: z
     .boolean()

@@ -386,13 +386,13 @@ describe('a plain market', () => {
     const atMarket = ['--market', await market.prints(/--market '([^']+)'/)];
     const status = async (version: string, name: string): Promise<ParticipantView> =>
       JSON.parse(await start(version, name, ['market', 'status', ...atMarket, '--json']).succeeds());
-    const providers = versions.map((version) =>
-      start(version, nameOf('provider', version), ['provide', ...atMarket, ...PROVIDER_OPTIONS]),
-    );
+    // At a lower hourly price, a fast machine of 0.2.0 earns less for this run than the ledger's smallest unit.
+    const options = [...atMarket, ...PROVIDER_OPTIONS, '--price', '100'];
+    const providers = versions.map((version) => start(version, nameOf('provider', version), ['provide', ...options]));
     const { key } = await status(ofTenant, 'tenant');
-    await start(ofMarket, 'market', ['ledger', 'top-up', `funds:${key}`, '5', '--runs', 'market']).succeeds();
+    await start(ofMarket, 'market', ['ledger', 'top-up', `funds:${key}`, '100', '--runs', 'market']).succeeds();
     await Promise.all(providers.map((provider) => provider.prints(/offered as/)));
-    const renting = ['--on', 'market', ...atMarket, '--port', '0', '--budget', '2'];
+    const renting = ['--on', 'market', ...atMarket, '--port', '0', '--budget', '40'];
     await start(ofTenant, 'tenant', ['train', 'mixed.yaml', ...renting]).succeeds();
 
     const { summary, records } = finishedRun(folder);
@@ -405,7 +405,7 @@ describe('a plain market', () => {
     expect(leases.map(({ billedMicro }) => billedMicro > 0)).toEqual(versions.map(() => true));
     expect(sum(leases.map(({ tokens }) => tokens))).toBe(summary.tokens);
     const billedMicro = sum(leases.map((lease) => lease.billedMicro));
-    expect(funds).toMatchObject({ availableMicro: 5e6 - billedMicro, heldMicro: 0 });
+    expect(funds).toMatchObject({ availableMicro: 100e6 - billedMicro, heldMicro: 0 });
     const paid = await Promise.all(versions.map((version) => status(version, nameOf('provider', version))));
     expect(sum(paid.map((provider) => provider.funds.availableMicro))).toBe(billedMicro);
     await Promise.all(providers.map((provider) => provider.stop('SIGINT')));

@@ -387,7 +387,7 @@ describe('a plain market', () => {
     const status = async (version: string, name: string): Promise<ParticipantView> =>
       JSON.parse(await start(version, name, ['market', 'status', ...atMarket, '--json']).succeeds());
     // At a lower hourly price, a fast machine of 0.2.0 earns less for this run than the ledger's smallest unit.
-    const options = [...atMarket, ...PROVIDER_OPTIONS, '--price', '100'];
+    const options = [...atMarket, ...PROVIDER_OPTIONS, ...(versions.includes('0.2.0') ? ['--price', '100'] : [])];
     const providers = versions.map((version) => start(version, nameOf('provider', version), ['provide', ...options]));
     const { key } = await status(ofTenant, 'tenant');
     await start(ofMarket, 'market', ['ledger', 'top-up', `funds:${key}`, '100', '--runs', 'market']).succeeds();

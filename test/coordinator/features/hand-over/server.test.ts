@@ -23,6 +23,15 @@ async function ready(name: string, capabilities = ['hand-over']): Promise<Puppet
   return island;
 }
 
+async function withFirstUpdate(): Promise<Puppet> {
+  const island = await ready('attic');
+  await island.hears('start');
+  island.say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
+  await island.hears('pull');
+  await island.contribute(new Uint8Array(4 * ELEMENTS));
+  return island;
+}
+
 /** An island whose first round is merged, and the number of the host's request for its state. */
 async function afterFirstMerge() {
   notices = [];
@@ -32,11 +41,7 @@ async function afterFirstMerge() {
     { elements: ELEMENTS, leaseMs: 600_000, rest },
   );
   onTestFinished(() => run.close());
-  const island = await ready('attic');
-  await island.hears('start');
-  island.say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
-  await island.hears('pull');
-  await island.contribute(new Uint8Array(4 * ELEMENTS));
+  const island = await withFirstUpdate();
   const { transfer } = await island.hears('send-optimizer');
   const part = (index: number, length: number, change = {}) =>
     island.transfer(
@@ -63,11 +68,7 @@ it.each([
   const measured = { warmUpMs: 1e9, trainedParameters: ELEMENTS, maxRounds };
   run = await hosted({}, { elements: ELEMENTS, leaseMs: 600_000, rest: { handsOver: true, measured, ...UNVALIDATED } });
   onTestFinished(() => run.close());
-  const island = await ready('attic');
-  await island.hears('start');
-  island.say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
-  await island.hears('pull');
-  await island.contribute(new Uint8Array(4 * ELEMENTS));
+  const island = await withFirstUpdate();
   // The request for a backup precedes the merged model.
   await island.until(() => island.frames.some((frame) => frame.includes('"kind":"merged"')));
   expect(island.told.some(({ kind }) => kind === 'send-optimizer')).toBe(isBackedUp);

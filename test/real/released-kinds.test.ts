@@ -362,7 +362,13 @@ const MARKET_RUNS = {
   LoRA(folder: string): object {
     writeTinyBase('llama', path.join(folder, 'base'));
     const data = writeLines(folder, 'pairs.jsonl', 400, (i) => ({ prompt: `${i} is`, completion: ' sun' }));
-    return { ...FINE_TUNE, inner: undefined, model: { base: 'base', lora: { rank: 4 } }, data };
+    return {
+      ...FINE_TUNE,
+      inner: undefined,
+      outer: { innerSteps: 5 },
+      model: { base: 'base', lora: { rank: 4 } },
+      data,
+    };
   },
 };
 
@@ -377,17 +383,25 @@ const MARKETS = VERSIONS.flatMap(
   ],
 );
 
+/**
+ * The length of a run with an old peer, on any machine. A provider registers its island's key up to two seconds after
+ * the first step, and tenants before 0.4.0 do not wait for that. A provider of 0.2.0 sets a price per token, at which a
+ * fast machine earns less for 60 steps than the ledger's smallest unit.
+ */
+const SEVERAL_SECONDS = { steps: 50_000, minutes: 0.15 };
+const isBefore04 = (version: string): boolean => VERSIONS.slice(0, VERSIONS.indexOf('0.4.0')).includes(version);
+
 describe('a plain market', () => {
   it.each(MARKETS)('market %s, tenant %s, providers %j, %s', async (ofMarket, ofTenant, versions, kind) => {
     const { folder, start } = machines();
-    const file = { ...MARKET_RUNS[kind](folder), islands: versions.length };
+    const stop = isBefore04(ofTenant) || versions.includes('0.2.0') ? { stop: SEVERAL_SECONDS } : {};
+    const file = { ...MARKET_RUNS[kind](folder), islands: versions.length, ...stop };
     writeFileSync(path.join(folder, 'mixed.yaml'), JSON.stringify(file));
     const market = start(ofMarket, 'market', ['market', 'serve', '--port', '0', '--runs', 'market']);
     const atMarket = ['--market', await market.prints(/--market '([^']+)'/)];
     const status = async (version: string, name: string): Promise<ParticipantView> =>
       JSON.parse(await start(version, name, ['market', 'status', ...atMarket, '--json']).succeeds());
-    // At a lower hourly price, a fast machine of 0.2.0 earns less for this run than the ledger's smallest unit.
-    const options = [...atMarket, ...PROVIDER_OPTIONS, ...(versions.includes('0.2.0') ? ['--price', '100'] : [])];
+    const options = [...atMarket, ...PROVIDER_OPTIONS];
     const providers = versions.map((version) => start(version, nameOf('provider', version), ['provide', ...options]));
     const { key } = await status(ofTenant, 'tenant');
     await start(ofMarket, 'market', ['ledger', 'top-up', `funds:${key}`, '100', '--runs', 'market']).succeeds();
@@ -403,7 +417,8 @@ describe('a plain market', () => {
     expect(findings.map(({ refuted, stood }) => [refuted, stood > 0])).toEqual(versions.map(() => [null, true]));
     const { leases, funds } = await status(ofTenant, 'tenant');
     expect(leases.map(({ billedMicro }) => billedMicro > 0)).toEqual(versions.map(() => true));
-    expect(sum(leases.map(({ tokens }) => tokens))).toBe(summary.tokens);
+    const updates = mergesOf(records).flatMap(({ contributions }) => contributions);
+    expect(sum(leases.map(({ tokens }) => tokens))).toBe(sum(updates.map(({ tokens }) => tokens)));
     const billedMicro = sum(leases.map((lease) => lease.billedMicro));
     expect(funds).toMatchObject({ availableMicro: 100e6 - billedMicro, heldMicro: 0 });
     const paid = await Promise.all(versions.map((version) => status(version, nameOf('provider', version))));

@@ -210,3 +210,19 @@ it.each([
     await expect(train(runFile, { [option]: path.join(out, below) }, context)).rejects.toThrow(why);
   expect(existsSync(runs)).toBe(false);
 });
+
+it.each(['onnx', 'gguf'] as const)('a %s export replaces an earlier one or an empty file, and no other', (format) => {
+  const out = mkdtempSync(path.join(scratch, 'out-'));
+  const write = (file: string): string => writeModel(folder, { format, type: 'f16', out: file }, scratch, () => {});
+  for (const file of [path.join(scratch, 'diary.txt'), path.join(folder, 'model.safetensors')]) {
+    const before = readFileSync(file);
+    expect(() => write(file)).toThrow(`would overwrite a file that is not in ${format.toUpperCase()} format`);
+    expect(readFileSync(file).equals(before)).toBe(true);
+  }
+  writeFileSync(path.join(out, 'temporary'), '');
+  writeFileSync(path.join(out, `damaged.${format}`), 'x');
+  const files = ['temporary', 'temporary', `damaged.${format}`].map((name) =>
+    readFileSync(write(path.join(out, name))),
+  );
+  expect(files.map((file) => file.length > 1_000 && file.equals(files[0]!))).toEqual([true, true, true]);
+});

@@ -1,5 +1,16 @@
-/** The folder that receives a whole model. It often holds an earlier one, or is named by mistake. */
-import { accessSync, constants, existsSync, readdirSync, realpathSync, rmSync, statSync } from 'node:fs';
+/** The folder or file that receives a whole model. It often holds an earlier one, or is named by mistake. */
+import {
+  accessSync,
+  closeSync,
+  constants,
+  existsSync,
+  openSync,
+  readdirSync,
+  readSync,
+  realpathSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import path from 'node:path';
 import type { ReadRun } from '../../config/run-file.ts';
 import { BESIDE } from '../../data/tokenizer/special-tokens.ts';
@@ -40,6 +51,30 @@ export function requireReplaceable(source: string, target: string): void {
     'HELIO-1006',
     `The model was not saved in ${target}, because that would overwrite ${what}.`,
     `Save it elsewhere: \`heliotrope export ${shellWord(source)} --out FOLDER\`.`,
+  );
+}
+
+/** How files of each format begin, as hexadecimal digits. ONNX has its version, and then a field with a length. */
+const FILE_STARTS = { onnx: /^08[01].(?:12|1a|22|32|3a|42)/, gguf: /^47475546/ } as const;
+
+function startOf(file: string): string {
+  const [descriptor, bytes] = [openSync(file, 'r'), Buffer.alloc(4)];
+  try {
+    return bytes.toString('hex', 0, readSync(descriptor, bytes));
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+/** @throws HelioError HELIO-1006 if `file` has content, and neither its name nor that content is of this format */
+export function requireReplaceableFile(file: string, format: keyof typeof FILE_STARTS): void {
+  const stats = orUndefined(() => statSync(file));
+  if (!stats?.isFile() || stats.size === 0 || path.extname(file).toLowerCase() === `.${format}`) return;
+  if (FILE_STARTS[format].test(orUndefined(() => startOf(file)) ?? '')) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `The model was not saved in ${file}, because that would overwrite a file that is not in ${format.toUpperCase()} format.`,
+    `Name another file, such as --out model.${format}.`,
   );
 }
 

@@ -36,7 +36,12 @@ import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
-import { removeEarlierAdapter, removeEarlierFiles, requireReplaceable } from './export-folder.ts';
+import {
+  removeEarlierAdapter,
+  removeEarlierFiles,
+  requireReplaceable,
+  requireReplaceableFile,
+} from './export-folder.ts';
 import { exportedTokenizer, withChatUse, writeTokenizerBeside } from './export-tokenizer.ts';
 
 export type ExportFormat = 'transformers' | 'onnx' | 'gguf' | 'peft';
@@ -132,6 +137,7 @@ function writeOnnx(folder: string, out: string | undefined, notify: (notice: str
         'Export with --format transformers, and convert that folder with `optimum-cli export onnx` if Optimum supports the model.',
       );
     const file = path.resolve(out ?? path.join(folder, 'model.onnx'));
+    requireReplaceableFile(file, 'onnx');
     requireDiskSpace('the export', 4 * countParameters(parametersOf(model)), file, OTHER_DISK);
     const names = isLanguage(model) ? ONNX_NAMES : undefined;
     saveOnnx(file, outputsGraph(model, 1, names), path.basename(folder), opened.parameters);
@@ -179,6 +185,7 @@ function writeGguf(
   const name = path.basename(folder);
   const tokenizer = withChatUse(trained);
   const file = path.resolve(out ?? path.join(folder, `${name}-${type}.gguf`));
+  requireReplaceableFile(file, 'gguf');
   requireDiskSpace('the export', MIN_GGUF_BYTES[type] * countParameters(parametersOf(model)), file, OTHER_DISK);
   try {
     writePiecesAtomic(file, encodeGguf(model, parameters, tokenizer, name, type));

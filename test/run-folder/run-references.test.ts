@@ -41,6 +41,20 @@ it('a run follows its base to the new name, however often the old one is used ag
   expect(() => openModel(inRuns('chat/adapter'))).toThrow('has changed since the adapter');
 });
 
+it('a repeated run warns of exported adapters, if a fine-tune builds on it', async () => {
+  writeFileSync(path.join(root, 'a.txt'), 'The sun rose and the island trained until it set.\n'.repeat(600));
+  async function warningsOf(name: string): Promise<readonly string[]> {
+    const file = path.join(root, 'new.yaml');
+    const small = { model: { layers: 1, width: 8, heads: 1 }, context: 16, evaluation: { tokens: 128 } };
+    writeFileSync(file, JSON.stringify({ name, data: 'a.txt', tokenizer: { vocabularySize: 257 }, ...small }));
+    const opened = (await openRun({ kind: 'file', file, runs })) as OpenedRun;
+    releaseRun(opened);
+    return opened.prepared.notices.filter((notice) => notice.includes('export them again'));
+  }
+  expect(await warningsOf('text')).toEqual([expect.stringContaining(`run chat is now in ${inRuns('text-1')}.`)]);
+  expect(await warningsOf('text')).toEqual([]);
+});
+
 it('a run file is replaced as a whole, so that a crash cannot damage it, and its run keeps its age', async () => {
   runIdentity('chat', inRuns('chat'));
   const [earlier, text] = [path.join(root, 'earlier.yaml'), readFileSync(inRuns('chat/run.yaml'), 'utf8')];

@@ -99,7 +99,7 @@ export async function openRun(
   if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder);
   const preparing = prepare(chosen, dataFolder, preparer);
   const prepared = await (origin.kind === 'file' ? withSettingLine(origin.file, preparing) : preparing);
-  const made = await closingOnError(prepared, () => {
+  const { notices: ofRename, ...made } = await closingOnError(prepared, () => {
     if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
     if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
     return replaceRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
@@ -121,7 +121,7 @@ export async function openRun(
   }
   if (prepared === undefined) return { awaits: chosen, ...made };
   const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
-  const described = { ...prepared, notices: [...prepared.notices, ...notices] };
+  const described = { ...prepared, notices: [...prepared.notices, ...notices, ...ofRename] };
   return { prepared: keptAs === undefined ? described : { ...described, job: current }, ...made, isResumed: false };
 }
 

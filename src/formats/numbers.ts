@@ -129,6 +129,9 @@ export function parseNumbers(cells: readonly unknown[], options: NumberOptions):
   return { values, missing, invalid, notices };
 }
 
+/** The remedy that needs no setting, which a finished run no longer reads. */
+const UNAMBIGUOUS = 'the table with commas between its cells, decimal points and no thousands separators';
+
 /** The decimal mark of a column in which every cell is ambiguous. */
 function inferMark(
   cells: readonly unknown[],
@@ -141,8 +144,10 @@ function inferMark(
   const readings = numberReadings(example)!;
   const [written, other]: [DecimalMark, DecimalMark] = digitsOf(example).includes('.') ? ['.', ','] : [',', '.'];
   const assume = (mark: DecimalMark): DecimalMark => {
-    const remedy = setting === undefined ? '' : ` If that is wrong, set ${setting}: "${mark === '.' ? ',' : '.'}".`;
-    notices.push(`Column ${column}: ${quoted(example)} is read as ${readings[mark]}.${remedy}`);
+    const byKey = setting === undefined ? '' : `set ${setting}: "${mark === '.' ? ',' : '.'}", or `;
+    notices.push(
+      `Column ${column}: ${quoted(example)} is read as ${readings[mark]}. If that is wrong, ${byKey}save ${UNAMBIGUOUS}.`,
+    );
     return mark;
   };
   const all = cells.map(digitsOf);
@@ -166,7 +171,7 @@ function inferMark(
     source,
     `in column ${column}, ${quoted(example)} can be ${readings[written]} or ${readings[other]}`,
     setting === undefined
-      ? 'Save the table with commas between its cells, and without thousands separators.'
-      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}. Or save the table with commas between its cells, and without thousands separators.`,
+      ? `Save ${UNAMBIGUOUS}.`
+      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}. Or save ${UNAMBIGUOUS}.`,
   );
 }

@@ -101,6 +101,8 @@ describe("a file beside the host's table", () => {
   it.each([
     ['a;y\n1.200;p', 'a;y\n1.300,5;p\n900;q', 1200, /"1.200" is read as 1200, with the decimal mark of the run/],
     ['a,y\n1.200,p', 'a;y\n1.300,5;p\n900;q', 1.2, /^$/],
+    ['a,y\n"1,125",p', 'a;y\n1,5;p\n2,25;q', 1125, /If that is wrong, .* or save .* decimal points/],
+    ['a,y\n1.125,p', 'a;y\n1,5;p\n2,25;q', 1.125, /^$/],
     ['a,y\n12%,p', 'a,y\n0.12,p\n0.5,q', 12, /"12%" is read as 12, but .* without %/],
     ['a,y\n0.12,p', 'a,y\n12%,p\n50%,q', 0.12, /numbers in %/],
     ['a,y\n€12,p', 'a,y\n$12,p\n$50,q', 12, /numbers in \$/],

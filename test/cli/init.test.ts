@@ -52,6 +52,14 @@ function idx(shape: readonly number[], value: (index: number) => number): Buffer
   return Buffer.concat([header, Uint8Array.from({ length }, (_, index) => value(index))]);
 }
 
+it('init creates the folder of its run file', async () => {
+  const folder = folderWith({ 'a.csv': IRIS });
+  const out = path.join(folder, 'new folder/run.yaml');
+  vi.spyOn(process.stdout, 'write').mockImplementation(() => true);
+  await init(folder, { out }, { json: false, runs: path.join(folder, 'runs'), environment: {} });
+  expect(trustedFiles(readRunFile(out).job, path.dirname(out))).toEqual([path.join(folder, 'a.csv')]);
+});
+
 describe('init on text', () => {
   it('lists exactly the text files, including those with unusual names', async () => {
     const names = ['a b.txt', 'notes [draft].txt', '{a,b}.md', 'what?*.TXT', '#1: "é"\n.txt', '-x/\u2028.txt'];

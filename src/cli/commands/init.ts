@@ -11,6 +11,7 @@ import { readOptionsOf } from '../../data-loading/preparation.ts';
 import { hubModelOf, hubNameOf } from '../../hub/model.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { shellWord } from '../../util/package.ts';
 import { DATA_KINDS, type DataKind } from '../common/choices.ts';
@@ -65,6 +66,7 @@ export async function init(named: string | undefined, options: InitOptions, cont
   const set = chooseSet(found, place, options);
   const others = found.sets.filter((other) => other !== set);
   const { text, notes } = await checkedDraft(set, others, file, runNameOf(place), options);
+  makeFolder(path.dirname(file));
   writeFileSync(file, text, { flag: 'wx' });
   if (context.json) {
     printJson({ file, data: set, notes, otherData: others, skipped: found.skipped });

@@ -56,7 +56,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
       };
     throw new HelioError(
       'HELIO-1006',
-      `${folder} is a ${isClassifier(model) ? titleOf(model) : model.architecture}, which does not generate text.`,
+      `The model in ${folder} (${isClassifier(model) ? titleOf(model) : model.architecture}) does not generate text.`,
       isClassifier(model)
         ? 'Use `heliotrope predict` or `heliotrope eval`, or load the folder with `transformers.pipeline`.'
         : 'Choose a run that trained a language model. For other models, use `heliotrope predict`, `heliotrope eval` or `heliotrope export RUN --format onnx`.',

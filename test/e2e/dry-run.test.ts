@@ -78,9 +78,11 @@ describe('train --dry-run', () => {
       outer: { innerSteps: 2 },
       stop: { steps: 6 },
     });
-    const told = JSON.parse((await run(['train', file, '--dry-run', '--json'], folder)).stdout) as Plan;
+    // V8 sizes its young generation by timing, which changes a coordinator's peak by over 100 MB between equal runs.
+    const heap = { NODE_OPTIONS: '--max-semi-space-size=2' };
+    const told = JSON.parse((await run(['train', file, '--dry-run', '--json'], folder, heap)).stdout) as Plan;
     // The estimate is what a run needs. With RAM to spare, it would also keep its exchange state in memory.
-    const trained = await run(['train', file, '--json'], folder, { HELIOTROPE_SPILL_MB: '16' });
+    const trained = await run(['train', file, '--json'], folder, { ...heap, HELIOTROPE_SPILL_MB: '16' });
     expect(trained.stdout).toContain('finished');
     const had = JSON.parse(trained.stdout) as Summary;
     const most = Math.max(...had.islandDetails.map(({ peakMemoryBytes }) => peakMemoryBytes));

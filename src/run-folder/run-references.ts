@@ -81,7 +81,7 @@ export function replaceRunFolder(runs: string, name: string, keepAs?: string): R
   const adapted = references.filter(({ file }) => path.basename(file) === ADAPTER_CONFIG);
   const notices = [...new Set(adapted.map(({ file }) => path.relative(runs, file).split(path.sep)[0]))].map(
     (run) =>
-      `the base of the run ${run} is now in ${made.keptAs}. Copies of its adapter elsewhere, such as in an output_dir, name the old folder and would load onto the wrong weights: export them again with --format peft`,
+      `the base of the run ${run} is now the run ${path.basename(made.keptAs!)}. Copies of its adapter elsewhere, such as in an output_dir, name the old folder and would load onto the wrong weights: export them again with --format peft`,
   );
   return { ...made, notices };
 }

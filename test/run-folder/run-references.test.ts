@@ -51,7 +51,7 @@ it('a repeated run warns of exported adapters, if a fine-tune builds on it', asy
     releaseRun(opened);
     return opened.prepared.notices.filter((notice) => notice.includes('export them again'));
   }
-  expect(await warningsOf('text')).toEqual([expect.stringContaining(`run chat is now in ${inRuns('text-1')}.`)]);
+  expect(await warningsOf('text')).toEqual([expect.stringContaining('run chat is now the run text-1.')]);
   expect(await warningsOf('text')).toEqual([]);
 });
 

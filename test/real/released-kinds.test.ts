@@ -385,8 +385,8 @@ const MARKETS = VERSIONS.flatMap(
 
 /**
  * The length of a run with an old peer, on any machine. A provider registers its island's key up to two seconds after
- * the first step, and tenants before 0.4.0 do not wait for that. A provider of 0.2.0 sets a price per token, at which a
- * fast machine earns less for 60 steps than the ledger's smallest unit.
+ * the first step, and tenants before 0.4.0 do not wait for that. A fast provider of 0.2.0 also earns
+ * less for 60 steps than the ledger's smallest unit.
  */
 const SEVERAL_SECONDS = { steps: 50_000, minutes: 0.15 };
 const isBefore04 = (version: string): boolean => VERSIONS.slice(0, VERSIONS.indexOf('0.4.0')).includes(version);
@@ -401,8 +401,9 @@ describe('a plain market', () => {
     const atMarket = ['--market', await market.prints(/--market '([^']+)'/)];
     const status = async (version: string, name: string): Promise<ParticipantView> =>
       JSON.parse(await start(version, name, ['market', 'status', ...atMarket, '--json']).succeeds());
-    const options = [...atMarket, ...PROVIDER_OPTIONS];
-    const providers = versions.map((version) => start(version, nameOf('provider', version), ['provide', ...options]));
+    const providers = versions.map((version) =>
+      start(version, nameOf('provider', version), ['provide', ...atMarket, ...PROVIDER_OPTIONS]),
+    );
     const { key } = await status(ofTenant, 'tenant');
     await start(ofMarket, 'market', ['ledger', 'top-up', `funds:${key}`, '100', '--runs', 'market']).succeeds();
     await Promise.all(providers.map((provider) => provider.prints(/offered as/)));

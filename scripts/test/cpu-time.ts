@@ -10,7 +10,8 @@
  * processes that have lost their parent. The kernel adds the time of such orphans to no process of the run, so
  * `CpuMeter` samples them.
  */
-import { appendFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { randomUUID } from 'node:crypto';
+import { appendFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
@@ -91,14 +92,15 @@ const descendantSeconds = (): number => {
 
 /** Measures the processes that this one starts from now on. */
 export class CpuMeter {
-  readonly #log = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-cpu-')), 'log');
+  /** Has no folder of its own, because an orphan that logs late would make the folder's removal fail. */
+  readonly #log = path.join(tmpdir(), `heliotrope-cpu-${randomUUID()}.log`);
   readonly #before = descendantSeconds();
   /** The last sample of each process tree that has lost its parent. */
   readonly #orphans = new Map<string, number>();
   readonly #timer = setInterval(() => this.#sample(), SAMPLE_INTERVAL_MS).unref();
 
   constructor() {
-    appendFileSync(this.#log, '');
+    writeFileSync(this.#log, '', { flag: 'wx' });
     process.env.TEST_CPU_LOG = this.#log;
   }
 
@@ -120,7 +122,7 @@ export class CpuMeter {
     this.#sample();
     delete process.env.TEST_CPU_LOG;
     const lines = readFileSync(this.#log, 'utf8').split('\n').slice(0, -1);
-    rmSync(path.dirname(this.#log), { recursive: true });
+    rmSync(this.#log);
     const byFile = new Map<string, number>();
     for (const [name = '', seconds] of lines.map((line) => line.split('\t'))) {
       if (name.startsWith(ORPHAN)) this.#orphans.set(name, Number(seconds));

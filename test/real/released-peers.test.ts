@@ -248,7 +248,7 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({
   );
 
   it('begins a job that is paid once after an upgrade, and loses nothing in the next restart', async () => {
-    const [released, port, steps] = [checkOut(commit), String(await freePort()), 3_000];
+    const [released, port] = [checkOut(commit), String(await freePort())];
     const { folder, start } = workspace(1);
     const json = async (...args: string[]) => JSON.parse(await start(released, ...args, '--json').succeeds());
     let server = start(released, 'community', 'serve', '--port', port);
@@ -256,6 +256,9 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({
     const provider = start(released, 'provide', '--market', url, ...PROVIDER_OPTIONS);
     const tenant = await invite(operatorOf(path.join(folder, 'runs'), url), 'alice');
     await tenant.upload('text.txt', TEXT);
+    // An island trains on for about two seconds while a server of 0.4.0 stops, so a faster machine needs a longer job.
+    const tokensPerSecond = Number((await provider.prints(/offered as .*?([\d,]+) tokens\/s/)).replaceAll(',', ''));
+    const steps = 50 * Math.ceil((30 * tokensPerSecond) / (32 * 50));
     const { id } = await tenant.submit({ file: runFile(steps, { outer: { innerSteps: 50 } }), budget: '5' });
     const runFolder = path.join(folder, 'runs', id);
     const merged = async (): Promise<number> => (await auditMerges(runFolder, 1)).mergedTokens;

@@ -365,6 +365,7 @@ const MARKET_RUNS = {
     return {
       ...FINE_TUNE,
       inner: undefined,
+      // Versions round differently. In longer rounds, that grows until a check of a whole round is inconclusive.
       outer: { innerSteps: 5 },
       model: { base: 'base', lora: { rank: 4 } },
       data,
@@ -380,6 +381,7 @@ const MARKETS = VERSIONS.flatMap(
     [CURRENT, release, [CURRENT], 'LoRA'],
     // A run of one island hands over, and so has another data order.
     [CURRENT, CURRENT, [release], 'text'],
+    [CURRENT, CURRENT, [release], 'LoRA'],
   ],
 );
 

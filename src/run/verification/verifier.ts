@@ -44,6 +44,8 @@ const MAX_UNREVEALED = 2;
 const MAX_INCONCLUSIVE = 8;
 /** Rounds that an island's data position may be ahead of the run, as happens when its updates were dropped. */
 const MAX_ROUNDS_AHEAD = 4;
+/** Versions and CPUs round differently, and a long unstable round amplifies that, also for an honest island. */
+const UNSTABLE_HELP = '. If this continues, its work is rejected: upgrade its machine, or lower outer.innerSteps.';
 
 /** Verifies rented islands by whole rounds: samples their updates, recomputes them one at a time, and records the verdicts. */
 export class RunChecks implements WorkChecks {
@@ -175,7 +177,8 @@ export class RunChecks implements WorkChecks {
     const { repeatedTokens } = this.#findings;
     this.#findings = { ...this.#findings, repeatedTokens: repeatedTokens + tokens };
     if (judgement.verdict === 'false') return this.#refute(work, difference(judgement, work));
-    if (judgement.verdict === 'open') return this.#onInconclusive(work, 'is too numerically unstable to verify');
+    if (judgement.verdict === 'open')
+      return this.#onInconclusive(work, 'is too numerically unstable to verify', UNSTABLE_HELP);
     this.#inconclusive.delete(key);
     const known = this.#findings.islands[key] ?? { island, stood: 0, tokens: 0, refuted: null };
     this.#put(key, { ...known, stood: known.stood + 1, tokens: known.tokens + tokens });
@@ -192,13 +195,13 @@ export class RunChecks implements WorkChecks {
   }
 
   /** Counts an inconclusive check. Honest islands have a few, so only a long streak gets the work rejected. */
-  #onInconclusive(work: SubmittedWork, why: string): void {
+  #onInconclusive(work: SubmittedWork, why: string, help = ''): void {
     const { island, key } = work;
     const times = (this.#inconclusive.get(key)?.times ?? 0) + 1;
     this.#inconclusive.set(key, { island, times });
     if (times >= MAX_INCONCLUSIVE)
       return this.#refute(work, `${times} rounds in a row could not be verified: the last ${why}`);
-    this.#options.say(`a round of ${island} ${why}, so its next round will be verified`);
+    this.#options.say(`a round of ${island} ${why}, so its next round will be verified${times === 1 ? help : ''}`);
   }
 
   #refute(work: SubmittedWork, what: string): void {

@@ -20,7 +20,8 @@ function opened(
 ) {
   const { judgement = () => RIGHT, findings = NOTHING } = change;
   const refuted: string[] = [];
-  const world = { random: 0.99, kept: findings, refuted, repeated: 0, rests: 0, rolledBack: [] as string[] };
+  const said: string[] = [];
+  const world = { said, random: 0.99, kept: findings, refuted, repeated: 0, rests: 0, rolledBack: [] as string[] };
   const points = new Set(change.points);
   const checks = new RunChecks({
     job: { outer: { innerSteps: 10 } } as never,
@@ -36,7 +37,7 @@ function opened(
       world.kept = kept;
     },
     random: () => world.random,
-    say: () => {},
+    say: (sentence) => void said.push(sentence),
     rest: () => void world.rests++,
     restorePoints: {
       save: (id) => void points.add(id),
@@ -146,6 +147,7 @@ it('tolerates inconclusive rounds up to a limit', async () => {
     await settled();
   }
   expect(world.refuted[0]).toMatch(/8 rounds in a row could not be verified/);
+  expect(world.said.filter((each) => each.includes('lower outer.innerSteps'))).toEqual([world.said[0]]);
 });
 
 it('treats an impossible optimizer state as false work, but not an error on the host', async () => {

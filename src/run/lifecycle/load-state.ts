@@ -103,7 +103,7 @@ export async function loadRunState({
   if (last !== undefined) checkResumedSettings(last.settings.outer, settings.outer);
   if (last !== undefined && recovery?.state.merges !== 0) {
     requireSameInputs(last.settings.inputs, inputs);
-    requireSameDataOrder(last.settings, settings);
+    requireSameDataOrder(last.settings, settings, say);
     if (recovery !== undefined) requireSameMixture(last.settings, settings, recovery.state);
   }
   if (recovery?.state.phase === 'finished' && !isFinished(settings, recovery))

@@ -32,16 +32,18 @@ export function totalStepsNotices({ stop: { steps, totalSteps, epochs } }: Job, 
 
 /**
  * A mixture, and a run whose length is a total, counts its merged batches by their place in one order.
+ * @param warn is told of the change in other runs
  * @throws HelioError HELIO-1001 if it is resumed with another order, which would skip some records and repeat others
  */
-export function requireSameDataOrder(before: RunSettings, now: RunSettings): void {
-  const hasOneOrder = (before.stop.totalSteps ?? before.mixture) !== undefined;
-  const key = hasOneOrder ? changedKeyOf(before.dataOrder, now.dataOrder) : undefined;
+export function requireSameDataOrder(before: RunSettings, now: RunSettings, warn?: (sentence: string) => void): void {
+  const key = changedKeyOf(before.dataOrder, now.dataOrder);
   if (key === undefined) return;
-  const was = before.dataOrder![key];
+  const [was, is] = [before.dataOrder![key], now.dataOrder![key]];
+  if ((before.stop.totalSteps ?? before.mixture) === undefined)
+    return warn?.(`${key} has changed from ${was} to ${is}, so the run may skip some records or repeat them.`);
   throw new HelioError(
     'HELIO-1001',
-    `${key} is ${now.dataOrder![key]}, but this run was started with ${was}. It would skip some records or repeat them.`,
+    `${key} is ${is}, but this run was started with ${was}. It would skip some records or repeat them.`,
     `Set it back to ${was} in its run.yaml, or start another run.${ALTERNATIVES[key] ?? ''} Nothing was changed.`,
   );
 }

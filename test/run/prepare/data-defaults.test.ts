@@ -382,7 +382,9 @@ describe('resuming with another data order', () => {
       expect(() => requireSameDataOrder(before, now)).toThrow(/but this run was started with/);
       const stop = { steps: 20 };
       const [first, second] = [await settingsFor({ stop }), await settingsFor({ stop, ...change })];
-      requireSameDataOrder(first, second);
+      const warnings: string[] = [];
+      for (const next of [first, second]) requireSameDataOrder(first, next, (each) => warnings.push(each));
+      expect(warnings).toEqual([expect.stringMatching(/has changed from .* may skip some records/)]);
       const run = await prepare({ islands: 2, stop });
       const epochsWith = (settings: RunSettings) =>
         workOf(run, mergedIn(resumed(initialState(first), settings)))!.epochs;

@@ -175,6 +175,22 @@ describe('init on tables and images', () => {
     expect([names, job.data]).toMatchObject([['a.csv.gz'], { target: ['species'] }]);
   });
 
+  it('reads a table that a spreadsheet saved as .txt, and leaves other text with tabs alone', async () => {
+    const table = IRIS.replaceAll(',', '\t').replaceAll('\n', '\r\n');
+    const lines = (line: (i: number) => string) => Array.from({ length: 200 }, (_, i) => `${line(i)}\n`).join('');
+    const words = (i: number) => passage(i, 40).replace(/\s+/g, ' ');
+    const dataOf = async (text: string | Uint8Array, options = {}) =>
+      (await initIn(folderWith({ 'a.txt': text }), options)).job.data;
+    for (const saved of [table, Buffer.from(`\ufeff${table}`, 'utf16le')])
+      expect(await dataOf(saved)).toMatchObject({ table: ['./a.txt'], target: ['species'] });
+    const colors = `shape\tcolor\n${lines((i) => `${['disc', 'cube'][i % 2]}\t${['red', 'blue'][i % 2]}`)}`;
+    expect(await dataOf(colors, { target: 'color' })).toMatchObject({ table: ['./a.txt'] });
+    expect(await dataOf(table, { kind: 'text' })).toHaveProperty('paths');
+    const [pairs, verses] = [lines((i) => `${words(i)}\t${words(i + 1)}`), lines((i) => `${i}\t${words(i)}`)];
+    for (const text of [pairs, verses, lines((i) => `\t${words(i)}`)])
+      expect(await dataOf(text)).toHaveProperty('paths');
+  });
+
   it('picks the largest data set in a mixed folder, or the requested kind', async () => {
     const mixed = () => {
       const folder = folderWith({ 'iris.csv': IRIS, 'notes.txt': passage(0, 2_000) });

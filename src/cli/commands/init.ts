@@ -57,12 +57,8 @@ export async function init(named: string | undefined, options: InitOptions, cont
     throw new HelioError('HELIO-1006', `${options.out} already exists.`, 'Choose another name with --out FILE.');
   if (!existsSync(place))
     throw new HelioError('HELIO-1003', `${named} does not exist.`, 'Name the folder or the file with your data.');
-  const found = await findData(
-    place,
-    context.runs,
-    undefined,
-    options.kind === 'table' || options.target !== undefined,
-  );
+  const wanted = options.target === undefined ? options.kind : 'table';
+  const found = await findData(place, context.runs, undefined, wanted && wanted === 'table');
   const set = chooseSet(found, place, options);
   const others = found.sets.filter((other) => other !== set);
   const { text, notes } = await checkedDraft(set, others, file, runNameOf(place), options);

@@ -81,14 +81,15 @@ const FOLDER_MARKERS = ['run.id', 'run.sqlite', 'model.safetensors', 'pyvenv.cfg
 /**
  * Searches a folder, except for `runs`, or takes a single file.
  * @param permit called for every file before any is read; throws to refuse one
- * @param wantsTable reads a spreadsheet as a table even if its columns are those of text records
+ * @param wantsTable true reads a spreadsheet as a table even if its columns are those of text records, and false reads
+ * every `.txt` file as text
  * @throws HelioError HELIO-1003 if there are too many files
  */
 export async function findData(
   place: string,
   runs: string,
   permit?: (file: string) => unknown,
-  wantsTable = false,
+  wantsTable?: boolean,
 ): Promise<FoundData> {
   const skipped: SkippedFile[] = [];
   const names: string[] = [];

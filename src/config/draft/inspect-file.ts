@@ -12,7 +12,7 @@ import { readTableFile } from '../../formats/table-file.ts';
 import { decodeText } from '../../formats/text-encoding.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
-import { inspectRecords, inspectText, type TextContent } from './inspect-text.ts';
+import { inspectRecords, inspectText, isTabSeparated, type TextContent } from './inspect-text.ts';
 
 export type FileContent =
   | TextContent
@@ -26,11 +26,16 @@ const MAX_RECORD_BYTES = 2 ** 22;
 
 const unusable = (reason: string): FileContent => ({ kind: 'unusable', reason });
 
-/** @returns undefined for a file whose name is not that of training data */
-export async function inspectFile(file: string, wantsTable = false): Promise<FileContent | undefined> {
+/**
+ * @param wantsTable decides for a file that can be read as a table or as text; by default, its content does
+ * @returns undefined for a file whose name is not that of training data
+ */
+export async function inspectFile(file: string, wantsTable?: boolean): Promise<FileContent | undefined> {
   const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
   const isCompressed = name.length < file.toLowerCase().length;
   try {
+    if (name.endsWith('.txt') && wantsTable !== false && isTabSeparated(await readHead(file), wantsTable))
+      return await inspectTable(file, true);
     if (/\.(txt|md|rst)$/.test(name)) return await inspectStart(file, inspectText, HEAD_BYTES);
     if (/\.(jsonl|ndjson|json)$/.test(name)) return await inspectJson(file);
     if (/\.(xlsx|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
@@ -81,7 +86,7 @@ async function readHead(file: string, isEnough = (head: Buffer) => head.length >
 }
 
 /** Files whose columns differ only in case and order are parts of one table. */
-async function inspectTable(file: string, wantsTable: boolean): Promise<FileContent> {
+async function inspectTable(file: string, wantsTable = false): Promise<FileContent> {
   try {
     const { header } = await readTableFile(file, { source: { name: '', code: 'HELIO-1003' } });
     const records = wantsTable ? undefined : answersIn(header);

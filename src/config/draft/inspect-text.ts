@@ -5,8 +5,11 @@ import { isObject, type JsonObject } from '../../data/record-fields.ts';
 import { columnRecords } from '../../data/text/column-json.ts';
 import { MESSAGE_LIST } from '../../data/text/normalize-file.ts';
 import { documentOf, layoutOfColumns } from '../../data/text/records.ts';
+import { isMissingNumber } from '../../formats/cells.ts';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
+import { numberReadings } from '../../formats/numbers.ts';
 import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export type TextContent =
@@ -36,6 +39,22 @@ const decoded = (head: Uint8Array, isCut: boolean): string =>
 /** @param isCut whether the file goes on after `head` */
 export const inspectText = (head: Uint8Array, isCut: boolean): TextContent =>
   explained(() => (decoded(head, isCut).trim() === '' && !isCut ? unusable('is empty') : { kind: 'text' }));
+
+/**
+ * Whether a text file begins like a table that a spreadsheet saved as `.txt`. Pairs of sentences are text, so a column
+ * must hold numbers below a name, unless the user has asked for a table.
+ */
+export function isTabSeparated(head: Uint8Array, wantsTable = false): boolean {
+  // The last line may be incomplete.
+  const lines = orUndefined(() => decoded(head, true).split('\n').slice(0, -1)) ?? [];
+  const [header = [], ...rows] = lines.filter((line) => line.trim() !== '').map((line) => line.split('\t'));
+  if (header.length < 2 || rows.length < 2 || rows.some(({ length }) => length !== header.length)) return false;
+  const isNumber = (cell: unknown): boolean => numberReadings(cell) !== undefined;
+  const holdsNumbers = (column: number): boolean =>
+    rows.some((row) => isNumber(row[column])) &&
+    rows.every((row) => isNumber(row[column]) || isMissingNumber(row[column]));
+  return wantsTable || header.some((name, column) => !isNumber(name) && holdsNumbers(column));
+}
 
 /** Classifies a JSON file by its first record with training text. @param isCut whether the file goes on after `head` */
 export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>

@@ -47,7 +47,7 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
   const permit = (file: string) => permittedFiles([file], roots, false)[0]!;
   const place = path.resolve(request.data.folder, request.data.name);
   const { folder: from } = permit(place);
-  const { sets, skipped } = await findData(place, runs, permit, request.target !== undefined);
+  const { sets, skipped } = await findData(place, runs, permit, request.target === undefined ? undefined : true);
   const [set, ...others] = sets;
   const reasons = skipped.slice(0, MAX_NAMED_FILES).map(({ file, reason }) => `${file} ${reason}.`);
   if (skipped.length > MAX_NAMED_FILES) reasons.push(`${count(skipped.length, 'file')} are skipped in all.`);

@@ -162,11 +162,12 @@ export class RunSupervisor {
   async #await(opened: AwaitedRun): Promise<void> {
     const { port, gatherS, waitsForIslands, emit, dashboard } = this.#options;
     const model = await AwaitedModel.begin(opened, port, waitsForIslands ? Number.POSITIVE_INFINITY : gatherS);
-    const { folder, keptAs, unlock } = opened;
+    const { folder, keptAs, unlock, notices = [] } = opened;
     this.#enter({ kind: 'awaiting', model });
     this.#sessionEnded = model.given.then(
-      (prepared) => {
-        if (prepared !== undefined) {
+      (given) => {
+        if (given !== undefined) {
+          const prepared = { ...given, notices: [...given.notices, ...notices] };
           this.#enter({ kind: 'preparing' });
           // The rejection can be ignored: `#begin` has already put the run into the `failed` stage.
           return this.#begin(async () => ({ folder, keptAs, unlock, prepared, isResumed: false })).catch(() => {});

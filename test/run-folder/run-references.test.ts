@@ -55,6 +55,14 @@ it('a repeated run warns of exported adapters, if a fine-tune builds on it', asy
   expect(await warningsOf('text')).toEqual([]);
 });
 
+it("a run that awaits its first island's model keeps that warning", async () => {
+  const file = path.join(root, 'new.yaml');
+  writeFileSync(file, JSON.stringify({ name: 'text', model: { architecture: 'external' }, stop: { steps: 10 } }));
+  const opened = await openRun({ kind: 'file', file, runs });
+  releaseRun(opened);
+  expect(opened).toMatchObject({ notices: [expect.stringContaining('run chat is now the run text-1.')] });
+});
+
 it('a run file is replaced as a whole, so that a crash cannot damage it, and its run keeps its age', async () => {
   runIdentity('chat', inRuns('chat'));
   const [earlier, text] = [path.join(root, 'earlier.yaml'), readFileSync(inRuns('chat/run.yaml'), 'utf8')];

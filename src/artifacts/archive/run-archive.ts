@@ -263,6 +263,8 @@ export interface ImportedRun {
   readonly folder: string;
   /** New path of an earlier run with the same name, which was renamed to make room. */
   readonly keptAs: string | undefined;
+  /** What that rename means for runs that build on it. */
+  readonly notices?: readonly string[];
   /** Whether the archive has the host's keys, imported or not. */
   readonly hasKeys: boolean;
   readonly skippedFiles: number;
@@ -293,10 +295,19 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     const damagedReceipts = asHost ? await countDamagedReceipts(unpacked) : undefined;
     refuseOtherFiles(path.join(runs, job.name));
     const made = replaceRunFolder(runs, job.name);
-    const { folder, keptAs } = made;
+    const { folder, keptAs, notices } = made;
     unlock = made.unlock;
     await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost });
-    return { run: job.name, folder, keptAs, hasKeys, skippedFiles: others, damagedReceipts, reads: localPathsOf(job) };
+    return {
+      run: job.name,
+      folder,
+      keptAs,
+      notices,
+      hasKeys,
+      skippedFiles: others,
+      damagedReceipts,
+      reads: localPathsOf(job),
+    };
   } finally {
     unlock();
     rmSync(scratch, { recursive: true, force: true });

@@ -30,6 +30,7 @@ export async function importRun(file: string, options: ImportOptions, context: C
   const withKeys = options.withKeys === true;
   const imported = await importRunArchive(file, context.runs, withKeys);
   const { run, folder, keptAs, hasKeys, skippedFiles, damagedReceipts = 0, reads } = imported;
+  for (const notice of imported.notices ?? []) tell(notice);
   if (damagedReceipts > 0)
     tell(
       `Could not import ${count(damagedReceipts, 'damaged line')} of receipts, kept in ${path.relative('', path.join(folder, RECEIPTS_FILE))}. Export the run again to get all its receipts.`,

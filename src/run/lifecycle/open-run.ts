@@ -53,6 +53,8 @@ export type RunOrigin =
 /** A run whose folder is locked, and whose model the first island will upload. */
 export interface AwaitedRun extends NewRunFolder {
   readonly awaits: Job;
+  /** Shown with the notices of the uploaded model. */
+  readonly notices?: readonly string[];
 }
 
 /** A prepared run whose folder is locked by this process. */
@@ -119,7 +121,7 @@ export async function openRun(
     releaseRun({ ...made, prepared });
     throw error;
   }
-  if (prepared === undefined) return { awaits: chosen, ...made };
+  if (prepared === undefined) return { awaits: chosen, notices: ofRename, ...made };
   const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
   const described = { ...prepared, notices: [...prepared.notices, ...notices, ...ofRename] };
   return { prepared: keptAs === undefined ? described : { ...described, job: current }, ...made, isResumed: false };

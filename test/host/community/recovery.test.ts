@@ -24,10 +24,11 @@ async function setUp(offer: Partial<OfferTerms> = {}) {
     server,
     alice,
     provider,
-    /** Waits for three rounds beyond the step that the job is at when it runs. */
-    async train(id: string): Promise<void> {
+    /** Waits for three rounds beyond `fromStep`, or the step that the job is at when it runs. */
+    async train(id: string, fromStep?: number): Promise<void> {
       const { step } = await alice.until(id, ({ state }) => state === 'running');
-      expect(await alice.until(id, (now) => now.step >= step + 3 * ROUND_STEPS)).toMatchObject({ endedAtS: null });
+      const untilStep = (fromStep ?? step) + 3 * ROUND_STEPS;
+      expect(await alice.until(id, (now) => now.step >= untilStep)).toMatchObject({ endedAtS: null });
     },
     async cancel(id: string): Promise<HostedJob> {
       await alice.ask('POST', `/v1/jobs/${id}/cancel`, {});
@@ -97,8 +98,14 @@ it.runIf(IS_SOAK)(
 
     await server.restart(() => replace(backup, server.runs));
     await train(id);
-    await server.restart(() => replace(server.runs, backup));
     await train(id);
+    // The provider has receipts for the undone merges. They match the model once it has passed them again.
+    const { child: second } = provider.islands.at(-1)!;
+    second.kill('SIGSTOP');
+    const { step: undoneStep } = await alice.until(id, ({ state }) => state === 'running');
+    await server.restart(() => replace(server.runs, backup));
+    second.kill('SIGCONT');
+    await train(id, undoneStep);
     expect(await expectSettled(await cancel(id))).toBe(0);
   },
   900_000,

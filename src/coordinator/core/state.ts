@@ -534,7 +534,7 @@ export const trainedMsOf = ({ trainedMs, trainingSinceMs }: RunState, nowMs: num
   trainedMs + (trainingSinceMs === null ? 0 : nowMs - trainingSinceMs);
 
 /** The step of the run: that of its least advanced fragment. */
-export const runStepOf = (state: RunState): number =>
+export const runStepOf = (state: Pick<RunState, 'fragments'>): number =>
   Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
 
 export type Pulling = FragmentState['stage'] & { readonly kind: 'pulling' };

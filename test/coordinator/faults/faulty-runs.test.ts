@@ -304,6 +304,35 @@ describe('a machine that returns under new names', () => {
     await expectAsGoodAs(outcome, PUBLIC, others);
   });
 
+  describe('and trains alone every night', () => {
+    const isDay = (second: number) => second % 40 < 10;
+    const fleet = [
+      sound('ada', { stepsPerS: 5, heldOut: undefined, isThere: isDay }),
+      faulty(RUINOUS, { renames: true, downS: 1, isThere: (second) => !isDay(second) }),
+    ];
+    const codeFor = ({ state }: Outcome, island: string, id: string) =>
+      joinRejection(state, { island, key: `key of ${island}`, invitation: { id, uses: 1_000 } })?.code;
+
+    it('cannot end a private run', async () => {
+      const outcome = await run(OWN_LOOPS, fleet);
+      expect(outcome.state.phase).toBe('finished');
+      expect(outcome.suspended).not.toContain('ada');
+      expect(outcome.testLoss).toBeLessThan(1.05 * (await run(OWN_LOOPS, fleet.slice(0, 1))).testLoss);
+    });
+
+    it('closes its invitation to new names, but no other, and never a public link', async () => {
+      const options = { untilS: 160 };
+      const [own, open] = [await run(OWN_LOOPS, fleet, options), await run(PUBLIC, fleet, options)];
+      expect(open.suspended.length).toBeGreaterThanOrEqual(own.suspended.length);
+      expect([codeFor(own, 'ben', 'open'), codeFor(own, 'ben', 'other'), codeFor(own, 'ada', 'open')]).toEqual([
+        'HELIO-4005',
+        undefined,
+        undefined,
+      ]);
+      expect(codeFor(open, 'ben', 'open')).toBeUndefined();
+    });
+  });
+
   it('does not use up a shared link', async () => {
     const invitation = { id: 'link', uses: 11 };
     const machine = faulty({ isNotFinite: true }, { renames: true, downS: 1, invitation, ...between(2, 50) });

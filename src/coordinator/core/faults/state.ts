@@ -79,6 +79,8 @@ export interface Suspension {
   readonly wasAlone?: boolean;
   /** The step at which the probation of later islands on its invitation ends. */
   readonly probationStep?: number;
+  /** Until that step, no new island may join with the invitation. */
+  readonly closesInvitation?: true;
 }
 
 /** One trial in the search for the cause of a spike: only `group` is merged, until the run is past the spike. */

@@ -9,6 +9,11 @@ import type { Suspension } from './state.ts';
 
 /** An invitation for more islands is shared among unrelated volunteers, who must not be locked out by the first of them. */
 const MAX_PERSONAL_USES = 10;
+/**
+ * An island on probation is merged while it trains alone, so a machine that returns under new names could undo a run's
+ * progress every night. From this number of suspensions on, a private run refuses new names instead.
+ */
+const CLOSING_FAULTS = 3;
 
 type Suspended = Pick<RunState, 'suspended'>;
 
@@ -30,7 +35,9 @@ export function suspend(tx: Transition, island: string, reason: string): void {
   const probationStep = runStep + faults * (runStep - (watchOf(tx).best?.runStep ?? 0));
   const wasAlone = islands.training.size === (has(islands.training, island) ? 1 : 0);
   const when = { runStep, merges, joinedIslands: islands.all.size, wasAlone, probationStep };
-  tx.update({ suspended: withEntry(suspended, island, { key, invitation, reason, ...when }) });
+  const closes = faults >= CLOSING_FAULTS && tx.settings.open?.expectsOthers !== true;
+  const suspension: Suspension = { key, invitation, reason, ...when, ...(closes && { closesInvitation: true }) };
+  tx.update({ suspended: withEntry(suspended, island, suspension) });
   tx.record({ kind: 'suspension', island, reason });
 }
 
@@ -64,19 +71,20 @@ export function usesTaken(
 }
 
 /**
- * The suspension that bars an island from joining: that of its name, of its key, or of all islands that have used its
- * personal invitation.
+ * The suspension that bars an island from joining: that of its name or key, one that has closed its invitation, or that
+ * of all islands that have used its personal invitation.
  */
 export function barringSuspension(
-  state: Pick<RunState, 'islands' | 'suspended'>,
+  state: Pick<RunState, 'islands' | 'suspended' | 'fragments'>,
   name: string,
   key: string,
   invitation: { readonly id: string; readonly uses: number } | null,
 ): readonly [string, Suspension] | undefined {
   const all = suspensionsOf(state);
   const own = all.find(([island, each]) => island === name || (each.key === key && key !== ''));
-  if (own !== undefined || invitation === null || invitation.uses > MAX_PERSONAL_USES) return own;
-  if (islandOf(state.islands, name) !== undefined) return undefined;
+  if (own !== undefined || invitation === null || islandOf(state.islands, name) !== undefined) return own;
   const invited = all.filter(([, each]) => each.invitation === invitation.id);
+  const closing = invited.find(([, each]) => each.closesInvitation && runStepOf(state) < (each.probationStep ?? 0));
+  if (closing !== undefined || invitation.uses > MAX_PERSONAL_USES) return closing;
   return invited.length >= countOf(state.islands.byInvitation, invitation.id) ? invited[0] : undefined;
 }

@@ -75,7 +75,7 @@ export function requireOwnKey(
  */
 export async function admission(
   { run, name, hostKey, nonce, nowS }: AdmissionContext,
-  state: () => Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
+  state: () => Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended' | 'fragments'>,
   hello: Pick<IslandMessage & { readonly kind: 'hello' }, 'island' | 'key' | 'signature' | 'invitation'>,
 ): Promise<Admission> {
   if (!(await isSignedBy(hello.key, helloText(nonce, run, hello.island), hello.signature))) {

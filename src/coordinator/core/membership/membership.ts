@@ -52,7 +52,7 @@ export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): b
 
 /** Why an island may not join, or null. Checked at handshake and at joining, as invitations can be revoked between. */
 export function joinRejection(
-  state: Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
+  state: Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended' | 'fragments'>,
   { island: name, key, invitation }: JoinCandidate,
   maxIslands = MAX_ISLANDS,
   run?: string,
@@ -112,7 +112,7 @@ const suspensionNotice = (
 ): JoinRejection => ({
   code: 'HELIO-4005',
   what: `The island ${suspended}${name === suspended ? '' : `, whose key or invitation ${name} uses,`} is suspended from this run: ${reason}.`,
-  remedy: `Check its data, training code and hardware. Then ask the run's owner to readmit it: \`heliotrope admit ${run ?? 'RUN'} ${suspended}\`.`,
+  remedy: `Check its data, training code and hardware. Then ask the run's owner to readmit it: \`heliotrope admit ${run ?? 'RUN'} ${suspended}\`.${name === suspended ? '' : ' Another machine needs a new invitation.'}`,
 });
 
 /** Tells the islands that this event has suspended why, and disconnects them. */

@@ -77,7 +77,8 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier on several machin
     writeFileSync(path.join(folder, 'examples.csv'), 'text,label\nawful,bad\ngreat,good\nokay,mixed\n');
     const { summary, joinAs, homeOf } = await serve(folder, {
       ...{ model: fixture('bert'), data: { paths: 'examples.csv', private: true }, islands: 3, stop: { steps: 10 } },
-      outer: { innerSteps: 5, secureAggregation: {}, differentialPrivacy: { epsilon: 8, delta: 1e-5 } },
+      // With only three sites, the noise for the default clipping norm ruins the model in some runs.
+      outer: { innerSteps: 5, secureAggregation: {}, differentialPrivacy: { epsilon: 8, delta: 1e-5, clip: 0.01 } },
     });
     const sites = ['east', 'west', 'north'].map((name) =>
       runWarm([...joinAs(name), '--data', fixture('reviews.csv')], homeOf(name)),

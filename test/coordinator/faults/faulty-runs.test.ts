@@ -226,6 +226,19 @@ it('pauses at its baseline if a secure sum hides the cause, and refunds no sum o
   expect([resumed.state.phase, resumed.testLoss < paused.testLoss]).toEqual(['finished', true]);
 });
 
+it('ends with its baseline instead, if no privacy budget is left to resume with', async () => {
+  const outer = { secureAggregation: {}, differentialPrivacy: { epsilon: 1_000, delta: 1e-5, clip: 100 } };
+  const file = { ...FEDERATION, keys: { outer, evaluation: { everyMerges: 1_000 } } };
+  const sites = ['ada', 'ben', 'cyd'].map((name) => sound(name));
+  const { state, summary } = await run(file, sites, {
+    onSecond(each) {
+      each.outerRate = -9;
+    },
+  });
+  expect([state.phase, state.rollbacks]).toEqual(['failed', undefined]);
+  expect(summary.validationLoss.after).toBeCloseTo(state.firstLoss!);
+});
+
 describe('a run ends', () => {
   const broken = (name: string, change = {}) => sound(name, { fault: { isNotFinite: true }, ...change });
 

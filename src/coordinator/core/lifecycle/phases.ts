@@ -21,6 +21,7 @@ import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';
 import {
+  isEpsilonSpent,
   isMerging,
   isStopping,
   isUnsettled,
@@ -179,7 +180,9 @@ export function advance(tx: Transition): void {
 /** A suspended island must receive the reason before the rollback disconnects it. */
 function answerDivergence(tx: Transition): void {
   if (tx.state.divergence?.recovery === 'running') return;
-  if (!recoverFromSpike(tx)) return failAsDiverged(tx);
+  // A hidden cause pauses the run for its owner, who could not resume it without privacy budget.
+  const cannotResume = tx.state.divergence?.blame === 'hidden' && isEpsilonSpent(tx.settings.outer, tx.state);
+  if (cannotResume || !recoverFromSpike(tx)) return failAsDiverged(tx);
   dismissSuspended(tx);
   tx.effect({ kind: 'recover' });
 }

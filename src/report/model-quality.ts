@@ -124,13 +124,16 @@ export function overfittingNotice({
   validationLoss,
   diverged,
   best,
-}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best'>): string | null {
+  privacy,
+  examplePrivacy,
+}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best' | 'privacy' | 'examplePrivacy'>): string | null {
   // The run's other losses are the islands', so only theirs can be compared.
   const { before, after } = validationLoss.onIslands ?? validationLoss;
   if (best !== undefined && after !== null) return bestModelNotice(best, before, after, lowestLoss);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;
-  return `the loss was lowest at step ${lowestLoss.step}, ${lossFigure(lowestLoss.loss, 4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
+  const noise = (privacy ?? examplePrivacy) === undefined ? '' : 'less privacy noise, ';
+  return `the loss was lowest at step ${lowestLoss.step}, ${lossFigure(lowestLoss.loss, 4)}, and has risen since: ${noise}early stopping (stop.patience), a lower learning rate or more data may help`;
 }
 
 /** The part of {@link overfittingNotice} that calls for other settings. Otherwise null. */

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
-import { reportIn, resumeInOneProcess, runWarm, scratch, trainInOneProcess } from './command.ts';
+import { ROOT, reportIn, resumeInOneProcess, runWarm, scratch, trainInOneProcess } from './command.ts';
 import { lightRun } from './light-run.ts';
 
 const folder = scratch();
@@ -54,4 +54,23 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
   const second = JSON.parse(resumed.stdout) as Summary;
   expect([second.status, second.diverged, second.merges]).toEqual(['finished', undefined, summary.merges + 1]);
   expect(second.validationLoss.after).toBeCloseTo(lowestLoss!.loss, 2);
+});
+
+it('a run that privacy noise has ruined is not resumed without a budget, whatever its length', async () => {
+  const job = {
+    model: { architecture: 'mlp', hidden: [8] },
+    data: { table: path.join(ROOT, 'data/iris/iris.csv'), target: 'species' },
+    islands: 3,
+    stop: { steps: 5 },
+    outer: { strategy: 'fedavg', innerSteps: 5, secureAggregation: {}, differentialPrivacy: { epsilon: 1, clip: 1e4 } },
+  };
+  writeFileSync(path.join(folder, 'noisy.yaml'), JSON.stringify(job));
+  const failed = await trainInOneProcess(path.join(folder, 'noisy.yaml'), folder);
+  expect([failed.status, JSON.parse(failed.stdout).diverged?.keptStep], failed.stderr).toEqual([1, 0]);
+
+  const stored = path.join(folder, 'runs/noisy/run.yaml');
+  writeFileSync(stored, JSON.stringify({ ...parse(readFileSync(stored, 'utf8')), stop: { steps: 10 } }));
+  const refused = await runWarm(['serve', '--resume', 'noisy', '--port', '0'], folder);
+  expect(refused.status).toBe(2);
+  expect(refused.stderr).toMatch(/privacy budget is spent\. Start a new run with.*less\s+privacy\s+noise/s);
 });

@@ -2,6 +2,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import { privacyNotices } from '../../src/report/run-notices.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
 import { ROOT, run, runWarm, scratch, startWarm, tinyRun, trainInOneProcess, type WarmCommand } from './command.ts';
@@ -60,6 +62,10 @@ it('a run with differential privacy stops before it exceeds its ε budget', asyn
   const { merges, privacy, steps } = JSON.parse(stdout) as Summary;
   // Four sums with noise multiplier 2 give ε = 4.73 (the same as one with multiplier 1). A fifth would give 5.37.
   expect([merges, steps, privacy]).toEqual([4, 20, { epsilon: expect.closeTo(4.7285, 3), delta: 1e-5, sums: 4 }]);
+  const forecastFor = (steps: number) =>
+    privacyNotices(resolveRunFile(JSON.stringify({ ...job, stop: { steps } }), file, folder), 1)[0];
+  expect(forecastFor(100)).toContain('after 4 of the 20 planned merges ε is 4.73');
+  expect(forecastFor(20)).toContain('after 4 merges ε is 4.73');
 });
 
 it.runIf(IS_SOAK)(

@@ -12,6 +12,14 @@ it('warns about overfitting only if the validation loss has risen', () => {
   expect(overfittingNotice({ validationLoss, lowestLoss: null })).toBeNull();
 });
 
+it('suggests less privacy noise only to a run that adds it', () => {
+  const risen = { validationLoss: { before: 1, after: 7 }, lowestLoss: { loss: 1, step: 0 } };
+  const spent = { epsilon: 8, delta: 1e-5, sums: 4 };
+  expect(overfittingNotice(risen)).not.toContain('noise');
+  for (const privacy of [{ privacy: spent }, { examplePrivacy: spent }])
+    expect(overfittingNotice({ ...risen, ...privacy })).toContain('has risen since: less privacy noise, early');
+});
+
 it('names no unit if no site sent a score', () => {
   const unscored = { validationLoss: { before: null, after: null }, trainingLoss: null, perplexity: null };
   expect(headlineOf({ ...unscored, accuracy: null, privateData: true }).of).toBe(

@@ -27,5 +27,6 @@ export function withDivergence(summary: Summary, job: Job, state: RunState, kept
 function recoveryText(job: Job, state: RunState): string {
   const [attempts, whyOff] = [failedRecoveries(state).length, whyNoSpikeRecovery(job)];
   if (attempts > 0) return `. ${count(attempts, 'rollback')} did not help`;
-  return whyOff === undefined ? '' : `. The run did not roll back: ${whyOff}`;
+  // A served run also rolls back to undo what may be an island's fault.
+  return whyOff === undefined || state.rollbacks?.length ? '' : `. The run did not roll back: ${whyOff}`;
 }

@@ -2,12 +2,14 @@ import type { CircumstanceId } from '../../combinations/features.ts';
 import { noticeOf, refusalError, refusalIn, whyOff } from '../../combinations/lookup.ts';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
+import { divergenceRemedy } from '../../config/checks/stability-checks.ts';
 import type { MergeWorkers } from '../../coordinator/aggregation/merge-worker.ts';
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { isRecovering, rolledBack } from '../../coordinator/core/faults/index.ts';
 import { initialState } from '../../coordinator/core/lifecycle/phases.ts';
+import { isEpsilonSpent } from '../../coordinator/core/lifecycle/stop-rules.ts';
 import { type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { type Recovery, recover } from '../../coordinator/recovery.ts';
 import { transition } from '../../coordinator/state-machine.ts';
@@ -117,12 +119,15 @@ export async function loadRunState({
     settings.divergence !== undefined &&
     !isRecovering(settings, recovery.state);
   // Without work left, a rollback would report the best weights as the result of a run that finished.
-  const isRolledBack = hasDiverged && hasWorkLeft(settings, recovery.state);
+  const isSpent = hasDiverged && isEpsilonSpent(settings.outer, recovery.state);
+  const isRolledBack = hasDiverged && !isSpent && hasWorkLeft(settings, recovery.state);
   if (hasDiverged && !isRolledBack && summary?.diverged !== undefined) {
     throw new HelioError(
       'HELIO-1001',
       `${folder} diverged at ${stepText(runStepOf(recovery.state), settings.steps)}, and has nothing left to train.`,
-      `Raise ${stopKeysOf(settings)} and lower the learning rates in its run.yaml, or start a new run. Nothing was changed.`,
+      isSpent
+        ? `Its privacy budget is spent. ${divergenceRemedy(prepared.job)}. Nothing was changed.`
+        : `Raise ${stopKeysOf(settings)} and lower the learning rates in its run.yaml, or start a new run. Nothing was changed.`,
     );
   }
   // After the checks, because a refused resume must leave run.yaml as it is.

@@ -226,6 +226,21 @@ it('pauses at its baseline if a secure sum hides the cause, and refunds no sum o
   expect([resumed.state.phase, resumed.testLoss < paused.testLoss]).toEqual(['finished', true]);
 });
 
+it('names the privacy noise as a possible cause of that pause', async () => {
+  const outer = { secureAggregation: {}, differentialPrivacy: { epsilon: 8, delta: 1e-5, clip: 100 } };
+  const sites = ['ada', 'ben', 'cyd'].map((name) => sound(name));
+  const outcome = await run({ ...FEDERATION, keys: { outer } }, sites, {
+    untilS: 60,
+    onSecond(each) {
+      each.outerRate = -9;
+    },
+  });
+  expect(recordsOf(outcome, 'phase').at(-1)).toMatchObject({
+    phase: 'paused',
+    reason: expect.stringContaining('If the privacy noise is the cause'),
+  });
+});
+
 it('ends with its baseline instead, if no privacy budget is left to resume with', async () => {
   const outer = { secureAggregation: {}, differentialPrivacy: { epsilon: 1_000, delta: 1e-5, clip: 100 } };
   const file = { ...FEDERATION, keys: { outer, evaluation: { everyMerges: 1_000 } } };

@@ -189,10 +189,11 @@ function answerDivergence(tx: Transition): void {
 
 const HALTED =
   'the secure sum hides which site caused the spike, and the run has returned to its best model. Remove the faulty site or lower the learning rates, and raise stop.steps by the undone steps; then stop and resume the run';
+const NOISE_HINT = '. If the privacy noise is the cause, start a new run with a lower outer.differentialPrivacy.clip';
 
 function gather(tx: Transition): void {
   if (isHalted(tx)) {
-    enterPhase(tx, 'paused', HALTED);
+    enterPhase(tx, 'paused', HALTED + (tx.settings.outer.differentialPrivacy === undefined ? '' : NOISE_HINT));
     return beginCheckpoint(tx, false);
   }
   const ready = countTraining(tx.state);

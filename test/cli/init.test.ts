@@ -181,13 +181,16 @@ describe('init on tables and images', () => {
     const words = (i: number) => passage(i, 40).replace(/\s+/g, ' ');
     const dataOf = async (text: string | Uint8Array, options = {}) =>
       (await initIn(folderWith({ 'a.txt': text }), options)).job.data;
-    for (const saved of [table, Buffer.from(`\ufeff${table}`, 'utf16le')])
+    const withNotes = table.replaceAll(/^(?=.)/gm, 'ok\t').replace('\nok', '\n"two\nlines"');
+    for (const saved of [table, Buffer.from(`\ufeff${table}`, 'utf16le'), `Irises\r\n\r\n${table}`, withNotes])
       expect(await dataOf(saved)).toMatchObject({ table: ['./a.txt'], target: ['species'] });
     const colors = `shape\tcolor\n${lines((i) => `${['disc', 'cube'][i % 2]}\t${['red', 'blue'][i % 2]}`)}`;
     expect(await dataOf(colors, { target: 'color' })).toMatchObject({ table: ['./a.txt'] });
     expect(await dataOf(table, { kind: 'text' })).toHaveProperty('paths');
     const [pairs, verses] = [lines((i) => `${words(i)}\t${words(i + 1)}`), lines((i) => `${i}\t${words(i)}`)];
-    for (const text of [pairs, verses, lines((i) => `\t${words(i)}`)])
+    const numbered = `id\ten\tfr\n${lines((i) => `${i}\t${words(i)}\t${words(i + 1)}`)}`;
+    const sums = `question\tanswer\n${lines((i) => `What is ${i} plus 2?\t${i + 2}`)}`;
+    for (const text of [pairs, verses, numbered, sums, lines((i) => `\t${words(i)}`)])
       expect(await dataOf(text)).toHaveProperty('paths');
   });
 

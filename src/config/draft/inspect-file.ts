@@ -34,8 +34,10 @@ export async function inspectFile(file: string, wantsTable?: boolean): Promise<F
   const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
   const isCompressed = name.length < file.toLowerCase().length;
   try {
-    if (name.endsWith('.txt') && wantsTable !== false && isTabSeparated(await readHead(file), wantsTable))
-      return await inspectTable(file, true);
+    if (name.endsWith('.txt') && wantsTable !== false && isTabSeparated(await readHead(file), wantsTable)) {
+      const content = await inspectTable(file, wantsTable);
+      if (wantsTable || content.kind === 'table') return content;
+    }
     if (/\.(txt|md|rst)$/.test(name)) return await inspectStart(file, inspectText, HEAD_BYTES);
     if (/\.(jsonl|ndjson|json)$/.test(name)) return await inspectJson(file);
     if (/\.(xlsx|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');

@@ -5,7 +5,6 @@ import { isObject, type JsonObject } from '../../data/record-fields.ts';
 import { columnRecords } from '../../data/text/column-json.ts';
 import { MESSAGE_LIST } from '../../data/text/normalize-file.ts';
 import { documentOf, layoutOfColumns } from '../../data/text/records.ts';
-import { isMissingNumber } from '../../formats/cells.ts';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
 import { numberReadings } from '../../formats/numbers.ts';
 import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
@@ -40,20 +39,25 @@ const decoded = (head: Uint8Array, isCut: boolean): string =>
 export const inspectText = (head: Uint8Array, isCut: boolean): TextContent =>
   explained(() => (decoded(head, isCut).trim() === '' && !isCut ? unusable('is empty') : { kind: 'text' }));
 
+/** A table's header is among its first lines, below a title at most. */
+const HEADER_LINES = 5;
+/** A cell of this many words is a sentence. */
+const SENTENCE = /(\S+ +){4}\S/;
+
 /**
- * Whether a text file begins like a table that a spreadsheet saved as `.txt`. Pairs of sentences are text, so a column
- * must hold numbers below a name, unless the user has asked for a table.
+ * Whether a text file begins like a table that a spreadsheet saved as `.txt`. Unless the user has asked for a table, most
+ * lines must have a number in one column, and no sentence.
  */
 export function isTabSeparated(head: Uint8Array, wantsTable = false): boolean {
   // The last line may be incomplete.
   const lines = orUndefined(() => decoded(head, true).split('\n').slice(0, -1)) ?? [];
-  const [header = [], ...rows] = lines.filter((line) => line.trim() !== '').map((line) => line.split('\t'));
-  if (header.length < 2 || rows.length < 2 || rows.some(({ length }) => length !== header.length)) return false;
+  const rows = lines.filter((line) => line.trim() !== '').map((line) => line.split('\t'));
   const isNumber = (cell: unknown): boolean => numberReadings(cell) !== undefined;
-  const holdsNumbers = (column: number): boolean =>
-    rows.some((row) => isNumber(row[column])) &&
-    rows.every((row) => isNumber(row[column]) || isMissingNumber(row[column]));
-  return wantsTable || header.some((name, column) => !isNumber(name) && holdsNumbers(column));
+  const headers = rows.slice(0, HEADER_LINES).filter((row) => row.filter((cell) => cell.trim() !== '').length > 1);
+  if (wantsTable) return headers.length > 0;
+  const header = headers.find((row) => !row.some(isNumber));
+  const plain = rows.filter((row) => !row.some((cell) => SENTENCE.test(cell)));
+  return header?.some((_, column) => 2 * plain.filter((row) => isNumber(row[column])).length > rows.length) ?? false;
 }
 
 /** Classifies a JSON file by its first record with training text. @param isCut whether the file goes on after `head` */

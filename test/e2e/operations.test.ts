@@ -237,6 +237,8 @@ describe('moving a run', () => {
       expect((await run(['runs', 'import', ...args], there)).stdout).toContain('train --resume moving');
       expect((await run(['receipts', 'moving'], there)).stdout).toBe(account);
     }
+    const renamed = await run(['runs', 'export', 'moving-1', '--json'], there);
+    expect(path.basename(JSON.parse(renamed.stdout).file)).toBe('moving-1.heliotrope.tar.gz');
     // Code and a second run file would escape the import's checks.
     expect(readdirSync(earlierIn(there)).toSorted()).toEqual(['model.safetensors', 'preparation.json']);
     expect(withStoredConditions(path.join(there, 'runs', 'moving'), {}, () => {})).toEqual({ maxCarbon: 50 });

@@ -9,6 +9,7 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -202,7 +203,8 @@ export async function writeRunArchive(
   refuseDamagedWeights(folder);
   for (const name of readdirSync(folder))
     if (isModelFile(name) || name === 'preparation.json') refuseTruncated(path.join(folder, name));
-  const out = path.resolve(options.out ?? `${job.name}.heliotrope.tar.gz`);
+  // Renamed runs keep their name in run.yaml, and their archives must not replace each other.
+  const out = path.resolve(options.out ?? `${path.basename(realpathSync(folder))}.heliotrope.tar.gz`);
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
   try {
     cpSync(folder, scratch, {

@@ -165,9 +165,8 @@ export class RunSupervisor {
     const { folder, keptAs, unlock, notices = [] } = opened;
     this.#enter({ kind: 'awaiting', model });
     this.#sessionEnded = model.given.then(
-      (given) => {
-        if (given !== undefined) {
-          const prepared = { ...given, notices: [...given.notices, ...notices] };
+      (prepared) => {
+        if (prepared !== undefined) {
           this.#enter({ kind: 'preparing' });
           // The rejection can be ignored: `#begin` has already put the run into the `failed` stage.
           return this.#begin(async () => ({ folder, keptAs, unlock, prepared, isResumed: false })).catch(() => {});
@@ -188,6 +187,7 @@ export class RunSupervisor {
       folder,
       keptAs: keptAs ?? null,
     });
+    for (const sentence of notices) emit(this.run, { kind: 'notice', sentence });
   }
 
   /**

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
+import { OPERATIONS } from '../../src/api/operations.ts';
 import { openModel, requireSameBase } from '../../src/config/model-chain.ts';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import { type OpenedRun, openRun, releaseRun } from '../../src/run/lifecycle/open-run.ts';
@@ -55,12 +56,21 @@ it('a repeated run warns of exported adapters, if a fine-tune builds on it', asy
   expect(await warningsOf('text')).toEqual([]);
 });
 
-it("a run that awaits its first island's model keeps that warning", async () => {
+it("a run that awaits its first island's model gives that warning at once", async () => {
   const file = path.join(root, 'new.yaml');
   writeFileSync(file, JSON.stringify({ name: 'text', model: { architecture: 'external' }, stop: { steps: 10 } }));
-  const opened = await openRun({ kind: 'file', file, runs });
-  releaseRun(opened);
-  expect(opened).toMatchObject({ notices: [expect.stringContaining('run chat is now the run text-1.')] });
+  const stop = new AbortController();
+  const events: { readonly kind: string }[] = [];
+  const emit = (event: { readonly kind: string }): void => {
+    events.push(event);
+    if (event.kind === 'awaits-model') stop.abort();
+  };
+  const context = { runs, environment: {}, signal: stop.signal, emit, notify: () => {} };
+  await OPERATIONS.serve(file, { host: '127.0.0.1', port: 0, lan: false }, context);
+  expect(events).toContainEqual({
+    kind: 'notice',
+    sentence: expect.stringContaining('run chat is now the run text-1.'),
+  });
 });
 
 it('a run file is replaced as a whole, so that a crash cannot damage it, and its run keeps its age', async () => {

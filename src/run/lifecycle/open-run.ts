@@ -53,7 +53,7 @@ export type RunOrigin =
 /** A run whose folder is locked, and whose model the first island will upload. */
 export interface AwaitedRun extends NewRunFolder {
   readonly awaits: Job;
-  /** Shown with the notices of the uploaded model. */
+  /** What the rename of an earlier run means for runs that build on it. */
   readonly notices?: readonly string[];
 }
 

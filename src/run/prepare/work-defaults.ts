@@ -38,9 +38,14 @@ export function totalStepsNotices({ stop: { steps, totalSteps, epochs } }: Job, 
 export function requireSameDataOrder(before: RunSettings, now: RunSettings, warn?: (sentence: string) => void): void {
   const key = changedKeyOf(before.dataOrder, now.dataOrder);
   if (key === undefined) return;
-  const [was, is] = [before.dataOrder![key], now.dataOrder![key]];
-  if ((before.stop.totalSteps ?? before.mixture) === undefined)
-    return warn?.(`${key} has changed from ${was} to ${is}, so the run may skip some records or repeat them.`);
+  const [old, own] = [before.dataOrder!, now.dataOrder!];
+  if ((before.stop.totalSteps ?? before.mixture) === undefined) {
+    const changes = (Object.keys(old) as (keyof DataOrder)[])
+      .filter((each) => old[each] !== own[each])
+      .map((each) => `${each} has changed from ${old[each]} to ${own[each]}`);
+    return warn?.(`${changes.join(', ')}, so the run may skip some records or repeat them.`);
+  }
+  const [was, is] = [old[key], own[key]];
   throw new HelioError(
     'HELIO-1001',
     `${key} is ${is}, but this run was started with ${was}. It would skip some records or repeat them.`,

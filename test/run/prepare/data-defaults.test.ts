@@ -385,6 +385,9 @@ describe('resuming with another data order', () => {
       const warnings: string[] = [];
       for (const next of [first, second]) requireSameDataOrder(first, next, (each) => warnings.push(each));
       expect(warnings).toEqual([expect.stringMatching(/has changed from .* may skip some records/)]);
+      const wider = await settingsFor({ stop, batch: 5, seed: 7 });
+      requireSameDataOrder(first, wider, (each) => warnings.push(each));
+      expect(warnings[1]!.match(/\w+(?= has changed)/g)).toEqual(expect.arrayContaining(['batchSize', 'seed']));
       const run = await prepare({ islands: 2, stop });
       const epochsWith = (settings: RunSettings) =>
         workOf(run, mergedIn(resumed(initialState(first), settings)))!.epochs;

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** `heliotrope`: runs the program on Node 24. An installed package runs `dist/`; a clone runs its sources. */
+/** `heliotrope`: runs the program on Node 26. An installed package runs `dist/`; a clone runs its sources. */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { become } from './become.mjs';

@@ -1,4 +1,4 @@
-/** npm's `postinstall` script: installs Node 24 and ONNX Runtime where they are missing (`runtime.mjs`). */
+/** npm's `postinstall` script: installs Node 26 and ONNX Runtime where they are missing (`runtime.mjs`). */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { installNode, installOnnxRuntime, ROOT } from './runtime.mjs';

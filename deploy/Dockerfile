@@ -1,6 +1,6 @@
 # A coordinator, or an island without a GPU. Build from the repository's root:
 #   docker build -f deploy/Dockerfile -t heliotrope .
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
 COPY web/package.json web/
@@ -12,7 +12,7 @@ RUN npm pack --loglevel=error \
   && tar --extract --file heliotrope-*.tgz --strip-components=1 --no-same-owner --directory /opt/heliotrope \
   && node /opt/heliotrope/bin/postinstall.mjs
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 COPY --from=build /opt/heliotrope /opt/heliotrope
 # Makes the `heliotrope` command available to `docker exec`.
 RUN ln -s /opt/heliotrope/bin/heliotrope.mjs /usr/local/bin/heliotrope

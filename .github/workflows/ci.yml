@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-24.04
     # This image has no Python, browser or database, and the fast tier must need none.
     container:
-      image: node:24-bookworm-slim
+      image: node:26-bookworm-slim
       # The tests wait for killed processes to disappear, which needs a process 1 that reaps them.
       options: --init
     timeout-minutes: 30
@@ -52,7 +52,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       # Provides kustomize and actionlint from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
@@ -78,7 +78,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       # The machine is discarded, so the test may install the real service.
-      - run: node scripts/with-node24.mjs scripts/test/smoke.mjs --service
+      - run: node scripts/with-node.mjs scripts/test/smoke.mjs --service

@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       # Provides the Visual C++ runtime for the Windows archives.
       - uses: mamba-org/setup-micromamba@v2
         with:

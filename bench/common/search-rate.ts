@@ -9,7 +9,7 @@ export async function searchRate<T extends { readonly rate: number; readonly val
   maxTrials = 6,
 ): Promise<readonly T[]> {
   const trials: T[] = [];
-  for (let rate: number | undefined = firstRate; rate !== undefined; ) {
+  for (let rate: number | undefined = firstRate; rate !== undefined;) {
     if (trials.length === maxTrials) throw new Error(`no best learning rate was found in ${maxTrials} trials`);
     trials.push(await train(rate));
     const best = trials.sort((a, b) => a.validationLoss - b.validationLoss)[0]!.rate;

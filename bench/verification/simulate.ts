@@ -76,7 +76,7 @@ export class Simulation {
     };
     for (const phases of stays) {
       for (const phase of phases)
-        for (let left = phase.steps; left > 0; ) {
+        for (let left = phase.steps; left > 0;) {
           const faked = typeof phase.faked === 'number' ? phase.faked : phase.faked(account);
           const gap = this.#stepsToChallenge(account.steps);
           const taken = Math.min(gap, left);

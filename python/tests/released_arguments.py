@@ -31,7 +31,7 @@ def _default_of(parameter: Parameter) -> object:
         return Parameter.empty
     try:
         value = ast.literal_eval(repr(parameter.default))
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return _Source("...")
     # The order in which a set is printed changes from process to process.
     return _Source("..." if isinstance(value, set) else repr(value))

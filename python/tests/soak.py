@@ -2,13 +2,10 @@
 
 import os
 from collections.abc import Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 IS_SOAK = os.environ.get("HELIOTROPE_SOAK") == "1"
 
 
-def in_soak(variants: Iterable[T]) -> list[T]:
+def in_soak[T](variants: Iterable[T]) -> list[T]:
     """The variants in a soak run, and none otherwise."""
     return list(variants) if IS_SOAK else []

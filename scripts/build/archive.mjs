@@ -18,8 +18,7 @@ import { filesIn, homeArchiveName, pack, publishArchive, sha256 } from './pack.m
 import { addRuntimes, THIS_PLATFORM, writeCommonFiles } from './program.mjs';
 
 /**
- * Node's name of each platform, by the name in an archive's file name. Windows on arm64 emulates x64, and has no Node 24
- * on npm.
+ * Node's name of each platform, by the name in an archive's file name. Windows on arm64 emulates x64.
  *
  * @type {ReadonlyMap<string, string>}
  */

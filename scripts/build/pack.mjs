@@ -4,7 +4,7 @@ import { closeSync, openSync, readdirSync, readFileSync, renameSync, rmSync, wri
 import path from 'node:path';
 import { crc32, deflateRawSync } from 'node:zlib';
 import { Zip } from 'fflate';
-import { create } from 'tar';
+import { createSync } from 'tar';
 
 const UNIX = 3;
 const DEFLATE = 8;
@@ -29,9 +29,9 @@ export function pack(folder, archive, { executables, level }) {
   const modeOf = (file) => REGULAR_FILE | (executables.includes(file.slice(top.length + 1)) ? 0o755 : 0o644);
   if (archive.endsWith('.tar.gz')) {
     const onWriteEntry = (/** @type {import('tar').WriteEntry} */ entry) => {
-      entry.stat.mode = modeOf(entry.path);
+      entry.mode = modeOf(entry.path) & 0o777;
     };
-    create({ file: archive, cwd, gzip: { level }, portable: true, sync: true, strict: true, onWriteEntry }, files);
+    createSync({ file: archive, cwd, gzip: { level }, portable: true, strict: true, onWriteEntry }, files);
     return;
   }
   const output = openSync(archive, 'w');

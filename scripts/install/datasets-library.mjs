@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 
-const VERSION = '5.2.0';
+const VERSION = '5.3.0';
 
 /** @returns {string} a Python that has `datasets`, `huggingface_hub` and `pyarrow` */
 export function installDatasetsLibrary() {
@@ -11,7 +11,7 @@ export function installDatasetsLibrary() {
   const python = path.join(folder, 'bin/python');
   if (existsSync(path.join(folder, 'bin/datasets-cli'))) return python;
   execFileSync('python3', ['-m', 'venv', folder], { stdio: 'inherit' });
-  const packages = [`datasets==${VERSION}`, 'huggingface_hub==2.8.0', 'pyarrow==27.0.0'];
+  const packages = [`datasets==${VERSION}`, 'huggingface_hub==2.10.0', 'pyarrow==27.0.0'];
   execFileSync(python, ['-m', 'pip', 'install', '--quiet', '--no-compile', ...packages], { stdio: 'inherit' });
   return python;
 }

@@ -10,7 +10,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 
-export const VERSION = '2026.12.2';
+export const VERSION = '2027.1.0';
 const PYTHON = '3.14';
 /**
  * Integrations that the test uses; `frontend`, without which Home Assistant starts in recovery mode; and `hassio`, which

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 
-const VERSION = '2.8.0';
+const VERSION = '2.10.0';
 
 /** @returns {string} the `hf` program */
 export function installHuggingFaceClient() {

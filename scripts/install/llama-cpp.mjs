@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 
-const VERSION = '3.22.1';
+const VERSION = '3.22.3';
 const PACKAGE = `node-llama-cpp@${VERSION}`;
 /** By default, npm also installs 600 MB of binaries for GPUs, which the tests do not use. */
 const ONLY_CPU =

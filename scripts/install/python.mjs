@@ -58,7 +58,7 @@ export function preparePython(extras, packages) {
   // A failed `venv` leaves an interpreter without pip.
   const hasPip = existsSync(path.join(path.dirname(PYTHON), isWindows ? 'pip.exe' : 'pip'));
   if (!(existsSync(PYTHON) && hasPip) && !createEnvironment()) {
-    process.stdout.write('Python 3.11 or newer with venv is missing.\n');
+    process.stdout.write('Python 3.14 or newer with venv is missing.\n');
     return undefined;
   }
   const project = `${source}\n${readFileSync(path.join(source, 'pyproject.toml'), 'utf8')}`;

@@ -8,7 +8,7 @@ import { PYTHON, preparePython } from './python.mjs';
 export { PYTHON };
 
 /** What the tests compare with. */
-const REFERENCES = ['math-verify==0.9.0', 'openai==3.76.1', 'opacus==1.6.0', 'timm', 'trl==1.20.0'];
+const REFERENCES = ['math-verify==0.9.0', 'openai==3.80.0', 'opacus==1.6.0', 'timm', 'trl==1.21.1'];
 const TOOLS = ['mypy', 'pytest', 'ruff'];
 
 /** @returns {boolean} whether it succeeded */

@@ -28,7 +28,7 @@ async function install(python, ...args) {
     // Like pip, take the best version that any index has.
     args: ['pip', 'install', '--index-strategy', 'unsafe-best-match', ...bytecode, '--python', python, ...args],
     doing: 'install Python packages',
-    remedy: 'They need access to PyPI and Python 3.11 or newer.',
+    remedy: 'They need access to PyPI and Python 3.14 or newer.',
   };
   await runUv(await fetchUv(settings), command, settings);
 }

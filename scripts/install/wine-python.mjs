@@ -10,7 +10,7 @@ import path from 'node:path';
 
 const FOLDER = path.resolve(import.meta.dirname, '../../.heliotrope/wine-python');
 const STAMP = path.join(FOLDER, 'installed');
-const VERSION = '3.11';
+const VERSION = '3.15';
 // pip evaluates environment markers for Linux, so it misses colorama, and would add CUDA libraries to PyTorch.
 const PACKAGES = ['numpy', 'websockets', 'cryptography', 'safetensors', 'pytest', 'colorama'];
 const TORCH_NEEDS = ['filelock', 'fsspec', 'jinja2', 'networkx', 'sympy', 'typing-extensions'];

@@ -1,7 +1,7 @@
 /**
  * Wine and the Windows build of Node, for test/real/windows.test.ts. Both go into `.heliotrope/wine` (1.5 GB).
  *
- * Node 24 reserves memory with placeholders, which the Wine 8 of Debian 12 lacks. So Wine 10 is unpacked from Debian 13,
+ * Node reserves memory with placeholders, which the Wine 8 of Debian 12 lacks. So Wine 10 is unpacked from Debian 13,
  * with the C library that it needs. The system's package sources are not changed.
  *
  * Usage: node scripts/install/wine.mjs     exit status 0 when both run

@@ -1,7 +1,7 @@
 /**
  * Runs one operation of the public API in a child process (`task-process.ts`).
  *
- * The child uses Node 24 even if the caller does not, and owns every socket, thread and native library. This file must
+ * The child uses Node 26 even if the caller does not, and owns every socket, thread and native library. This file must
  * therefore run on Node 20, and import only types from the rest of `src/`, except for the error class.
  */
 import { execFile, fork } from 'node:child_process';
@@ -160,7 +160,7 @@ function plainData(value: unknown, name: string, parents: readonly unknown[] = [
   return Object.fromEntries(Object.entries(value as object).map(([key, each]) => [key, copy(key, each)]));
 }
 
-/** Returns the path of Node 24. If install scripts were disabled, the CLI's launcher downloads what is missing. */
+/** Returns the path of Node 26. If install scripts were disabled, the CLI's launcher downloads what is missing. */
 async function requireRuntime(env: NodeJS.ProcessEnv): Promise<string> {
   const node = findNode();
   if (node !== undefined && findOnnxRuntime() !== undefined) return node;
@@ -171,5 +171,5 @@ async function requireRuntime(env: NodeJS.ProcessEnv): Promise<string> {
   // The launcher downloads Node and ONNX Runtime. Only Node is required here: ONNX Runtime is checked where it is used.
   const installed = findNode();
   if (installed !== undefined) return installed;
-  throw new HelioError('HELIO-2003', `Node 24 is not available. ${stderr}`.trim(), 'Install Node 24 or later.');
+  throw new HelioError('HELIO-2003', `Node 26 is not available. ${stderr}`.trim(), 'Install Node 26 or later.');
 }

@@ -28,10 +28,7 @@ export type IslandGroupConfig = WithEitherName<DescribedIslands, 'islands file',
 
 /** A run file's path or contents, or a run to resume by name or folder. `train` gives unnamed contents a unique name. */
 export type RunSource =
-  | string
-  | RunConfig
-  | (Omit<RunConfig, 'model'> & { model: string })
-  | { readonly resume: string };
+  string | RunConfig | (Omit<RunConfig, 'model'> & { model: string }) | { readonly resume: string };
 
 /**
  * An operation in progress. Await the task for its result, and iterate over it with `for await` for its events.

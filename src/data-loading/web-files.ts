@@ -203,7 +203,7 @@ async function receive(url: string, part: string, options: Options): Promise<voi
       at += piece.length;
       if (at > options.mostBytes)
         throw failed(url, `it exceeds the limit of ${options.mostBytes} bytes`, options.remedy);
-      for (let done = 0; done < piece.length; ) done += writeSync(descriptor, piece, done);
+      for (let done = 0; done < piece.length;) done += writeSync(descriptor, piece, done);
       await options.down?.turn(piece.length);
       if (performance.now() - loggedMs < LOG_INTERVAL_MS) continue;
       loggedMs = performance.now();

@@ -10,7 +10,7 @@ import { binaryFormatOf, decodeText } from './text-encoding.ts';
 /** Opens a table. Its content decides the format, whatever the file's name ends with. */
 
 /** V8's heap limit includes up to this much for new objects, which cannot hold a table. */
-const YOUNG_GENERATION_BYTES = 192 * 2 ** 20;
+const YOUNG_GENERATION_BYTES = 96 * 2 ** 20;
 /** The JSON reader holds each row as an object, as a map and as cells. */
 const JSON_COPIES = 4;
 /** Parsed JSON takes many times the memory of its text. */

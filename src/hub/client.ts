@@ -143,7 +143,7 @@ export class HubClient {
 
   /** Sends a request with the token. Retries after a rate limit, and anonymously if a stored login has expired. */
   async #request<T>(send: (access: Omit<DownloadOptions, 'folder' | 'mostBytes'>) => Promise<T>): Promise<T> {
-    for (let waits = 0; ; ) {
+    for (let waits = 0; ;) {
       try {
         return await send({
           ...this.#options,

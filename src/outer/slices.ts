@@ -80,7 +80,7 @@ export function sliceLayoutsOf(fragment: Fragment, sliceElements: number | undef
   let offset = 0;
   for (const tensor of fragment.tensors) {
     const { name, role } = tensor;
-    for (let at = 0; at < tensor.elements; ) {
+    for (let at = 0; at < tensor.elements;) {
       const count = Math.min(tensor.elements - at, sliceElements - ((offset + at) % sliceElements));
       const part = count === tensor.elements ? { name, shape: shapeOf(tensor) } : { name: `${name}#${at}` };
       layouts[Math.floor((offset + at) / sliceElements)]!.tensors.push({ ...part, elements: count, role });

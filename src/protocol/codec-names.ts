@@ -5,9 +5,7 @@ export type NumberCodecName = (typeof NUMBER_CODECS)[number];
 
 /** A full codec name: dense (`int4`), top-k sparsified (`top-1/64+int4`), or low-rank (`low-rank-8+int4`). */
 export type CodecName =
-  | NumberCodecName
-  | `top-1/${number}+${NumberCodecName}`
-  | `low-rank-${number}+${NumberCodecName}`;
+  NumberCodecName | `top-1/${number}+${NumberCodecName}` | `low-rank-${number}+${NumberCodecName}`;
 
 export const CODEC_PATTERN =
   /^(?:top-1\/([2-9]|[1-9]\d|[1-9]\d{2}|[1-3]\d{3}|40[0-8]\d|409[0-6])\+|low-rank-([1-9]|[1-9]\d|1\d{2}|2[0-4]\d|25[0-6])\+)?(f32|f16|bf16|int8|int4|e3m0|int2|sign)$/;

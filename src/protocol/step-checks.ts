@@ -155,7 +155,7 @@ export function packGradients(microBatches: readonly MicroBatch[]): Float32Array
 /** @returns undefined if `packed` is malformed */
 export function unpackGradients(packed: Float32Array, samples: number): readonly MicroBatch[] | undefined {
   const microBatches: MicroBatch[] = [];
-  for (let at = 0; at < packed.length; ) {
+  for (let at = 0; at < packed.length;) {
     const count = packed[at]!;
     const end = at + 1 + count + samples;
     if (!Number.isInteger(count) || count < 0 || end > packed.length) return undefined;

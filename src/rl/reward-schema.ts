@@ -1,5 +1,6 @@
-import { dereference, type Schema, Validator } from '@cfworker/json-schema';
+import { type SchemaDraft, type SchemaObject, Validator } from '@cfworker/json-schema';
 import { z } from 'zod';
+import { orUndefined } from '../util/attempt.ts';
 
 /**
  * The schemas of the `json` reward. The validator ignores keywords that it does not know or cannot use, so a misspelled
@@ -57,16 +58,37 @@ export function schemaProblem(schema: unknown): string | undefined {
   if (typeof schema !== 'object' || schema === null || Array.isArray(schema)) return 'it is not a JSON Schema';
   const issue = subschema.safeParse(schema).error?.issues[0];
   if (issue !== undefined) return `it is not a JSON Schema (at /${issue.path.join('/')}: ${issue.message})`;
-  const known = dereference(structuredClone(schema) as Schema);
-  for (const part of Object.values(known))
-    if (typeof part === 'object' && typeof part.$ref === 'string' && known[part.__absolute_ref__!] === undefined)
-      return `its $ref ${part.$ref} is not defined in the schema`;
-  return undefined;
+  const root = withoutDraft(schema);
+  const validator = new Validator(root, { defaultDraft: draftOf(schema) });
+  const isDefined = (part: SchemaObject): boolean =>
+    // The validator throws for an object that is data, such as a `default`.
+    orUndefined(() => validator.resolve(part.$ref!, part) !== undefined) ?? true;
+  const broken = referencesIn(root).find((part) => !isDefined(part));
+  return broken && `its $ref ${broken.$ref} is not defined in the schema`;
 }
 
+function referencesIn(value: unknown): readonly SchemaObject[] {
+  if (typeof value !== 'object' || value === null) return [];
+  const own = typeof (value as SchemaObject).$ref === 'string' ? [value as SchemaObject] : [];
+  return [...own, ...Object.values(value).flatMap(referencesIn)];
+}
+
+/** The validator ignores the keywords of other drafts, so a keyword overrides the draft that the schema declares. */
+function draftOf(schema: SchemaObject): SchemaDraft {
+  const [text, declared = ''] = [JSON.stringify(schema), schema.$schema];
+  const uses = (keywords: string): boolean => keywords.split(' ').some((name) => text.includes(`"${name}":`));
+  const isOld =
+    /draft-0?[467]/.test(declared) &&
+    !uses('dependentRequired dependentSchemas unevaluatedItems unevaluatedProperties minContains maxContains $anchor');
+  if (uses('prefixItems')) return '2020-12';
+  if (uses('$recursiveRef') || (uses('additionalItems') && !isOld)) return '2019-09';
+  if (!isOld) return '2020-12';
+  return /draft-0?4/.test(declared) && !uses('const if contains propertyNames') ? '4' : '7';
+}
+
+const withoutDraft = ({ $schema: _, ...schema }: SchemaObject): SchemaObject => schema;
+
 /** The schema must have passed {@link schemaProblem}. */
-export function satisfiesSchema(value: unknown, schema: Schema): boolean {
-  const { $schema = '' } = schema;
-  const draft = /draft-0?4/.test($schema) ? '4' : /draft-0?[67]/.test($schema) ? '7' : '2020-12';
-  return new Validator(structuredClone(schema), draft).validate(value).valid;
+export function satisfiesSchema(value: unknown, schema: SchemaObject): boolean {
+  return new Validator(withoutDraft(schema), { defaultDraft: draftOf(schema) }).is(value);
 }

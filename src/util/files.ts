@@ -123,7 +123,7 @@ export function* writingPieces(file: string, pieces: Iterable<Uint8Array>, mode 
     try {
       let bytes = 0;
       for (const piece of pieces) {
-        for (let at = 0; at < piece.length; ) at += writeSync(descriptor, piece.subarray(at, at + MAX_WRITE_BYTES));
+        for (let at = 0; at < piece.length;) at += writeSync(descriptor, piece.subarray(at, at + MAX_WRITE_BYTES));
         bytes += piece.length;
         yield { file, temporary, bytes };
       }

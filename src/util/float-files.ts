@@ -157,7 +157,7 @@ export class FloatFile implements StoredFloats {
     if (position < 0 || position + bytes.length > 4 * this.length)
       throw new RangeError(`Bytes ${position} to ${position + bytes.length} are outside ${this.length} floats.`);
     try {
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const range = [descriptor, bytes, at, Math.min(MAX_CALL_BYTES, bytes.length - at), position + at] as const;
         const count = direction === 'read' ? readSync(...range) : writeSync(...range);
         if (count === 0) throw new Error('the file was truncated');

@@ -30,7 +30,7 @@ export class ThreadClient implements Thread {
       trackUnmanagedFds: options.sharesFiles !== true,
     });
     this.#calls = new RemoteCalls(portOf(this.#worker, options), what, onNotice);
-    this.#worker.on('error', (error) => this.#calls.failAll(error));
+    this.#worker.on('error', (error: Error) => this.#calls.failAll(error));
     this.#worker.on('exit', (code) => {
       this.#nativeCalls.release();
       this.#calls.failAll(new Error(`exit code ${code}`));
@@ -54,6 +54,6 @@ export class ThreadClient implements Thread {
 export const callerPort = (options: ThreadOptions = {}): ThreadPort => portOf(parentPort!, options);
 
 export const portOf = (port: Worker | MessagePort, { sharesFiles }: ThreadOptions = {}): ThreadPort => ({
-  postMessage: (message, handOver) => port.postMessage(message, handOver),
+  postMessage: (message, handOver) => port.postMessage(message, handOver && [...handOver]),
   listen: (take) => void port.on('message', sharesFiles ? (message) => take(reviveFloatFiles(message)) : take),
 });

@@ -4,7 +4,7 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { PassThrough } from 'node:stream';
 import { describe, expect, it, vi } from 'vitest';
-import { type Build, chooseBuilds } from '../../src/accelerator/install/builds.ts';
+import { type Build, chooseBuilds, maxPythonFor } from '../../src/accelerator/install/builds.ts';
 import { checkPytorch } from '../../src/accelerator/install/check.ts';
 import {
   findManaged,
@@ -46,6 +46,17 @@ function pretendInstalled(environment: NodeJS.ProcessEnv, build: Build): string 
   writeFileAtomic(recordFile(environment), JSON.stringify({ folder: 'env-abc123', build, packages: [] }));
   return python;
 }
+
+it.each([
+  ['3.13.5', false],
+  ['3.14', true],
+  ['3.15.1', true],
+])('an install with Python %s can be used: %s', (version, isUsable) => {
+  const environment = emptyHome();
+  const python = pretendInstalled(environment, CPU);
+  writeFileSync(path.join(python, '../../pyvenv.cfg'), `home = /usr/bin\nuv = 0.13.15\nversion_info = ${version}\n`);
+  expect(findManaged(environment) !== undefined).toBe(isUsable);
+});
 
 describe('the plan', () => {
   it("prefers the build of PyTorch's own index", async () => {
@@ -206,18 +217,20 @@ it('takes only a native, released CPython that every build supports', () => {
     python('3.15.3'),
     python('3.14.0rc1'),
     python('3.14.11', { variant: 'freethreaded' }),
-    python('3.13.18', { arch: 'x86_64' }),
-    python('3.12.15', { implementation: 'pypy' }),
-    python('3.10.22'),
+    python('3.14.9', { arch: 'x86_64' }),
+    python('3.14.8', { implementation: 'pypy' }),
+    python('3.13.18'),
   ];
   expect(suitablePython(JSON.stringify(unsuitable), 'arm64')).toBeUndefined();
-  expect(suitablePython(JSON.stringify([...unsuitable, python('3.11.2')]), 'arm64')).toBe('3.11.2');
+  expect(suitablePython(JSON.stringify([...unsuitable, python('3.14.2')]), 'arm64')).toBe('3.14.2');
+  const forTorch = (version: string) => suitablePython(JSON.stringify(unsuitable), 'arm64', maxPythonFor({ version }));
+  expect(['2.16.0+cpu', '2.14.1+cu126', '2.10.0'].map(forTorch)).toEqual(['3.15.3', undefined, undefined]);
 
   const prefix = emptyHome().HELIOTROPE_HOME!;
-  const installed = ['3.13', '3.12'].map((minor) => python(`${minor}.1`, { path: path.join(prefix, 'bin', minor) }));
-  expect(suitablePython(JSON.stringify(installed), 'arm64')).toBe(installed[0]!.path);
-  writeFileAtomic(path.join(prefix, 'include/python3.12/Python.h'), '');
-  expect(suitablePython(JSON.stringify(installed), 'arm64')).toBe(installed[1]!.path);
+  const installed = ['3.15', '3.14'].map((minor) => python(`${minor}.1`, { path: path.join(prefix, 'bin', minor) }));
+  expect(suitablePython(JSON.stringify(installed), 'arm64', 15)).toBe(installed[0]!.path);
+  writeFileAtomic(path.join(prefix, 'include/python3.14/Python.h'), '');
+  expect(suitablePython(JSON.stringify(installed), 'arm64', 15)).toBe(installed[1]!.path);
 });
 
 it.each([

@@ -1,7 +1,8 @@
 /** Describes the parameters of public TypeScript functions with the compiler's own checker, and compares two versions. */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { type ParameterDeclaration, SyntaxKind } from 'typescript/unstable/ast';
+import { type ParameterDeclaration, SyntaxKind } from 'typescript/ast';
+import { createFileSystemLayer } from 'typescript/fs';
 import {
   API,
   ModifierFlags,
@@ -12,7 +13,7 @@ import {
   type Symbol as TsSymbol,
   type Type,
   TypeFlags,
-} from 'typescript/unstable/sync';
+} from 'typescript/sync';
 import { ENTRY_POINTS } from './released-modules.ts';
 
 export interface Parameter {
@@ -53,9 +54,10 @@ export function signaturesOf(
   // The checkout's own project leaves out the browser code, and includes the benchmarks.
   const config = path.join(root, 'tsconfig.arguments.json');
   const content = JSON.stringify({ extends: './tsconfig.json', files: sources.map(([file]) => file), include: [] });
-  const api = new API({ cwd: root, fs: { readFile: (file) => (path.resolve(file) === config ? content : undefined) } });
+  const api = new API({ cwd: root });
   try {
-    const project = api.updateSnapshot({ openProjects: [config] }).getProject(config)!;
+    const fileSystem = createFileSystemLayer([[config, content]]);
+    const project = api.createSnapshot({ openProjects: [config], fileSystem }).getConfiguredProject(config)!;
     return Object.fromEntries(
       sources.flatMap(([file, names]) => {
         const depth = Object.values(ENTRY_POINTS).includes(file) ? DOCUMENTED_DEPTH : 1;
@@ -108,12 +110,20 @@ function* methods(scope: Scope, owner: string, type: Type, levels: number): Iter
 const isHidden = (node: object | undefined): boolean =>
   node !== undefined && (Reflect.get(node, 'modifierFlags') & ModifierFlags.NonPublicAccessibilityModifier) !== 0;
 
+const isStandard = ({ declarations }: TsSymbol): boolean =>
+  declarations.some((each) => /\/lib\.[\w.]+\.d\.ts$|\/@types\//.test(each.path));
+
+/** An interface such as `AbortSignal`. It inherits members from mapped types, which have no declaration. */
+function isStandardInterface(type: Type): boolean {
+  const symbol = type.getSymbol();
+  return symbol !== undefined && (symbol.flags & SymbolFlags.Interface) !== 0 && isStandard(symbol);
+}
+
 /** The public properties with ordinary names, apart from those that the standard library or Node declares. */
 const ownProperties = ({ checker }: Project, type: Type): readonly TsSymbol[] =>
-  checker
-    .getPropertiesOfType(type)
+  (isStandardInterface(type) ? [] : checker.getPropertiesOfType(type))
     .filter(({ name }) => !/^(?:__[#@]|#|prototype$)/.test(name))
-    .filter(({ declarations }) => !declarations.some((each) => /\/lib\.[\w.]+\.d\.ts$|\/@types\//.test(each.path)))
+    .filter((symbol) => !isStandard(symbol))
     .filter(({ valueDeclaration }) => !isHidden(valueDeclaration?.resolve()));
 
 function parametersOf({ project, depth, hadKeys }: Scope, owner: string, signature: Signature): readonly Parameter[] {

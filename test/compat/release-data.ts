@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { extract } from 'tar';
+import { extractSync } from 'tar';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { buildProgram } from '../../src/cli/program.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
@@ -38,7 +38,7 @@ export function itTrains(release: Release, title: string, test: () => Promise<vo
 export function unpack<T = Expected>(commit: string, archive = 'data.tar.gz') {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-release-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  extract({ file: path.join(fixturesOf(commit), archive), cwd: folder, sync: true });
+  extractSync({ file: path.join(fixturesOf(commit), archive), cwd: folder });
   const at = (file: string): string => path.join(folder, file);
   const text = (file: string): string => readFileSync(at(file), 'utf8');
   const start = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess => {

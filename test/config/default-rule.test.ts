@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../src/config/run-file.ts';
@@ -178,7 +178,7 @@ describe('a run file without outer settings', () => {
       expect(Object.keys(jobOf(file).outer).filter((key) => /^adaptive[RO]/.test(key))).toEqual([]);
   });
 
-  it('is valid at any size, and unchanged on resume', () => {
+  it('is valid at any size, and unchanged on resume', async () => {
     const files = fc.record(
       {
         islands: fc.integer({ min: 1, max: 10_000 }),
@@ -189,7 +189,7 @@ describe('a run file without outer settings', () => {
       },
       { requiredKeys: [] },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(files, (file) => {
         const job = jobOf(file);
         checkOuter(job);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { seededRandom } from '../../src/util/random.ts';
@@ -58,8 +58,8 @@ function politeFor(count: number, lie: Lie): Lie {
 
 const names = Object.keys(LIES) as LieName[];
 const RUNS = Number(process.env.RUNS ?? cases(60));
-it('a run with malicious islands finishes under any outer settings, and bans no honest island', () => {
-  fc.assert(
+it('a run with malicious islands finishes under any outer settings, and bans no honest island', async () => {
+  await fc.assert(
     fc.property(
       outer,
       fc.constantFrom(...names),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
@@ -243,8 +243,8 @@ function finite(value: unknown, path = ''): void {
 }
 
 const RUNS = Number(process.env.RUNS ?? cases(150));
-it('the state machine accepts any events in any order, keeps its counts right, and resumes from JSON', () => {
-  fc.assert(
+it('the state machine accepts any events in any order, keeps its counts right, and resumes from JSON', async () => {
+  await fc.assert(
     fc.property(
       settings,
       fc.array(fc.tuple(event, fc.constantFrom(0, 5, 250, 1_000, 9_000)), {

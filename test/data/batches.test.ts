@@ -1,7 +1,7 @@
 import { mkdtempSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { batchesOf, documentBatchesOf, evaluationBatches } from '../../src/data/batches.ts';
@@ -16,8 +16,8 @@ const stream = streamOf(numbers);
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-batches-'));
 
 describe('permutation', () => {
-  it('visits every number once, for any count and seed', () => {
-    fc.assert(
+  it('visits every number once, for any count and seed', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 3000 }), fc.integer(), (count, seed) => {
         const at = permutation(count, seed);
         expect(new Set(Array.from({ length: count }, (_, i) => at(i))).size).toBe(count);
@@ -48,8 +48,8 @@ describe('permutation', () => {
 });
 
 describe('chapters', () => {
-  it('visit every number once, for any count, block size and seed', () => {
-    fc.assert(
+  it('visit every number once, for any count, block size and seed', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 3_000 }),
         fc.integer({ min: 1, max: 60 }),

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { openCorpus, openDocuments } from '../../deprecated/open-corpus.ts';
 import { openWhole, type Passages } from '../../src/data/text/corpus.ts';
@@ -137,8 +137,8 @@ describe('splitting and sharding', () => {
     return { corpus: openCorpus(names, folder, 0.1), all: contents.map((content) => `x${content}`) };
   };
 
-  it('gives every character of the training text to exactly one shard, in order', () => {
-    fc.assert(
+  it('gives every character of the training text to exactly one shard, in order', async () => {
+    await fc.assert(
       fc.property(fc.array(text, { minLength: 1, maxLength: 6 }), fc.integer({ min: 1, max: 7 }), (contents, count) => {
         const { corpus } = corpusOf(contents);
         const shards = Array.from({ length: count }, (_, i) => joined(corpus.shard(i, count)));
@@ -148,8 +148,8 @@ describe('splitting and sharding', () => {
     );
   });
 
-  it('holds out the end of each file if there are few files, and loses nothing', () => {
-    fc.assert(
+  it('holds out the end of each file if there are few files, and loses nothing', async () => {
+    await fc.assert(
       fc.property(fc.array(text, { minLength: 1, maxLength: 4 }), (contents) => {
         const { corpus, all } = corpusOf(contents);
         const [training, validation] = [joined(corpus.training), joined(corpus.validation)];

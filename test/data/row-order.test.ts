@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { offerForSplitRule, requireSplitRule } from '../../src/coordinator/server/split-readers.ts';
@@ -40,7 +40,7 @@ async function expectOrderFree<T>(rows: readonly T[], resultOf: (rows: readonly 
   const expected = await linesOf(rows);
   const sorted = rows.toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
   await fc.assert(
-    fc.asyncProperty(fc.shuffledSubarray([...rows], { minLength: rows.length }), async (permuted) => {
+    fc.property(fc.shuffledSubarray([...rows], { minLength: rows.length }), async (permuted) => {
       const lines = await linesOf(permuted);
       const from = Math.max(0, expected.findIndex((line, i) => line !== lines[i]) - 5);
       expect([lines.length, ...lines.slice(from, from + 10)]).toEqual([
@@ -253,11 +253,11 @@ describe('the split rules', () => {
     expect([trained(values), trained([added, ...values])]).toEqual([[values[0]], [added]]);
   });
 
-  it('for DP-SGD add at most one row to a training set of two or more when a row is added', () => {
+  it('for DP-SGD add at most one row to a training set of two or more when a row is added', async () => {
     // Many of these values hash into validation, so the fallbacks for empty splits are reached.
     const value = fc.oneof(fc.nat(60), fc.constantFrom(9, 28));
     const rows = fc.oneof(...[6, 200].map((maxLength) => fc.array(value, { minLength: 3, maxLength, size: 'max' })));
-    fc.assert(
+    await fc.assert(
       fc.property(rows, (values) => {
         const [smaller, larger] = [trained(values.slice(1)), trained(values)];
         fc.pre(smaller.length > 1);

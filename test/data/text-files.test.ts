@@ -3,7 +3,7 @@ import { appendFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFi
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { openFiles, openWhole, type Passages, readingNotices } from '../../src/data/text/corpus.ts';
 import { columnsToRead } from '../../src/data/text/records.ts';
@@ -118,12 +118,12 @@ describe('random files read the same as their clean equivalents', () => {
     .array(fc.constantFrom('café', '5€', ' ', '\n', '"', '\\', '}]', ',', '{[', 'NaN', '//', 'tree'), { maxLength: 12 })
     .map((list) => `The ${list.join('')}`);
 
-  it('text, with the same held-out part and shards', () => {
+  it('text, with the same held-out part and shards', async () => {
     const partsOf = (file: string) => {
       const corpus = openFiles([file], 0.2);
       return [corpus.validation, corpus.shard(0, 2), corpus.shard(1, 2)].map(joined);
     };
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(words, { minLength: 1 }), saved, (lines, how) => {
         const text = lines.join('\n');
         expect(partsOf(save('a.txt', text, how))).toEqual(partsOf(write('a.txt', text)));
@@ -163,8 +163,8 @@ describe('random files read the same as their clean equivalents', () => {
     isMerged: fc.boolean(),
   });
 
-  it('records in any layout, container and encoding', () => {
-    fc.assert(
+  it('records in any layout, container and encoding', async () => {
+    await fc.assert(
       fc.property(fc.array(record, { minLength: 1 }), fc.nat(CONTAINERS.length - 1), saved, (list, container, how) => {
         const records = list.map(({ layout, question, answer, isUpperCase, isMerged }) => {
           const nulls = isMerged ? { text: null, prompt: null, completion: null, messages: null } : {};
@@ -180,9 +180,9 @@ describe('random files read the same as their clean equivalents', () => {
     );
   });
 
-  it('an array, with any chunk boundaries', () => {
+  it('an array, with any chunk boundaries', async () => {
     const values = fc.array(fc.dictionary(words, fc.jsonValue({ maxDepth: 3 }), { maxKeys: 3 }), { maxLength: 4 });
-    fc.assert(
+    await fc.assert(
       fc.property(values, fc.integer({ min: 1, max: 9 }), (records, size) => {
         const text = JSON.stringify(records, null, 1);
         const chunks = text.match(new RegExp(`[^]{1,${size}}`, 'g'))!;

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { textStream } from '../../src/data/text/text-stream.ts';
 import { cutText, tokenize } from '../../src/data/text/tokenized-text.ts';
@@ -14,9 +14,9 @@ const novel = readFileSync(path.resolve(import.meta.dirname, '../../data/austen/
 describe.each(kinds)('incremental coding with a tokenizer like that of %s', (kind) => {
   const { tokenizer } = loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);
 
-  it('decodes any tokens to the same text as decoding at once', () => {
+  it('decodes any tokens to the same text as decoding at once', async () => {
     const ids = fc.array(fc.nat(tokenizer.vocabularySize - 1), { maxLength: 40 });
-    fc.assert(
+    await fc.assert(
       fc.property(ids, (list) => {
         const stream = textStream(tokenizer, []);
         const pieces = list.map((id) => stream.push(id));
@@ -25,10 +25,10 @@ describe.each(kinds)('incremental coding with a tokenizer like that of %s', (kin
     );
   });
 
-  it('decodes only the text after a prompt', () => {
+  it('decodes only the text after a prompt', async () => {
     const prompts = fc.constantFrom('It is', ' a = [ 1', 'x ', '😀 é', '\n\n');
     const ids = fc.array(fc.nat(tokenizer.vocabularySize - 1), { maxLength: 20 });
-    fc.assert(
+    await fc.assert(
       fc.property(prompts, ids, (prompt, list) => {
         // A run of byte tokens that continues after the prompt may become invalid, which changes the prompt's text.
         const before = tokenizer.encode(prompt);

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { Tokenizer as HuggingFaceTokenizer } from '@huggingface/tokenizers';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
@@ -36,9 +36,9 @@ describe('byte-pair encoding', () => {
     expect(tokenizer.endOfTextId).toBe(279);
   });
 
-  it('round-trips any text', () => {
+  it('round-trips any text', async () => {
     const tokenizer = loadTokenizer(json, 'test');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary', maxLength: 60 }), (text) => {
         expect(tokenizer.decode(tokenizer.encode(text))).toBe(text);
       }),
@@ -89,7 +89,7 @@ describe('byte-pair encoding', () => {
     expect([...documents]).toEqual([0, stream.indexOf(tokenizer.endOfTextId) + 1]);
   });
 
-  it('gives the same ids as @huggingface/tokenizers for any text', () => {
+  it('gives the same ids as @huggingface/tokenizers for any text', async () => {
     const ours = loadTokenizer(json, 'test');
     const theirs = new HuggingFaceTokenizer(JSON.parse(json), { eos_token: '<|endoftext|>' });
     const same = (text: string): void => {
@@ -97,9 +97,9 @@ describe('byte-pair encoding', () => {
     };
     same(corpus);
     same('one<|endoftext|>two');
-    fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 80 }), same));
+    await fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 80 }), same));
     const words = fc.constantFrom(' ', '  ', '\n', "'s", 'the', ' the', '12', '!?', '\t', 'naïve');
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(words, { maxLength: 30 }).map((list) => list.join('')),
         same,

@@ -15,8 +15,7 @@ import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Outcome } from './command.ts';
 
 export type Task =
-  | { readonly args: readonly string[] }
-  | { readonly serve: readonly string[]; readonly join: readonly string[] };
+  { readonly args: readonly string[] } | { readonly serve: readonly string[]; readonly join: readonly string[] };
 export type CommandRequest =
   | (Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv })
   | { readonly signal: NodeJS.Signals }

@@ -167,7 +167,7 @@ describe('a service', () => {
     .update(readFileSync(path.join(ROOT, 'package-lock.json')))
     .digest('hex');
   const bin = path.join(ROOT, 'bin/heliotrope.mjs');
-  const wrapper = path.join(ROOT, 'scripts/with-node24.mjs');
+  const wrapper = path.join(ROOT, 'scripts/with-node.mjs');
   type Stop = readonly [send: (serving: Service) => boolean, status: number];
   const STOPS: readonly Stop[] = [
     [({ child }) => child.kill('SIGTERM'), 0],
@@ -179,7 +179,7 @@ describe('a service', () => {
     ['bin/heliotrope.mjs', [bin], true, firstVariants(1, STOPS)],
     // The wrapper would reinstall dependencies if the stamp did not match the lock file.
     [
-      'scripts/with-node24.mjs',
+      'scripts/with-node.mjs',
       [wrapper, path.join(ROOT, 'src/cli/main.ts')],
       existsSync(stamp) && readFileSync(stamp, 'utf8') === lock,
       firstVariants(1, STOPS),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { gapShare } from '../../deprecated/energy-helpers.ts';
 import { meanOver, resampled, seriesOf, valueAt } from '../../src/energy/series.ts';
@@ -24,8 +24,8 @@ test('a mean is weighted by time and leaves gaps out', () => {
   expect(meanOver(hours(1), 100, 200)).toBeNaN();
 });
 
-test('resampling preserves the integral', () => {
-  fc.assert(
+test('resampling preserves the integral', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.double({ min: 0, max: 1e4, noNaN: true }), { minLength: 6, maxLength: 60 }), (values) => {
       const length = values.length - (values.length % 6);
       const series = hours(...values.slice(0, length));

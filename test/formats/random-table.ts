@@ -1,5 +1,5 @@
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** Random tables, and a writer of the dialects in which programs and people save them. It shares no code with the reader. */
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseDates, parseDateTime } from '../../src/formats/dates.ts';
 import { parseNumbers } from '../../src/formats/numbers.ts';
@@ -24,10 +24,10 @@ const file = (name: string, content: string | Uint8Array): string => {
   return path.join(folder, name);
 };
 
-it('reads a random table in a random dialect', () => {
+it('reads a random table in a random dialect', async () => {
   // 13 January 2026 disambiguates the order of day and month.
   const last = { amount: 150, day: 20_466, note: 'end' };
-  fc.assert(
+  await fc.assert(
     fc.property(randomRows, randomDialect, fc.boolean(), (some, dialect, isHinted) => {
       const rows = [...some, last];
       const table = parseTableBytes(writeTable(rows, dialect), { source, expected: isHinted ? ['note'] : [] });

@@ -15,7 +15,7 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { unzipSync } from 'fflate';
-import { list } from 'tar';
+import { listSync } from 'tar';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { launchersFor } from '../../scripts/build/launchers.mjs';
 import { pack } from '../../scripts/build/pack.mjs';
@@ -173,7 +173,7 @@ it('only the named files of an archive are executable', () => {
   const [zip, tarball] = [path.join(root, 'a.zip'), path.join(root, 'a.tar.gz')];
   for (const file of [zip, tarball]) pack(path.join(root, 'top'), file, { executables: ['Open it'], level: 6 });
   const modes: [string, number][] = [];
-  list({ file: tarball, sync: true, onReadEntry: ({ path, mode }) => void modes.push([path, mode! & 0o777]) });
+  listSync({ file: tarball, onEntry: ({ path, mode }) => void modes.push([path, mode! & 0o777]) });
   expect(modes).toEqual([
     ['top/Open it', 0o755],
     ['top/data/text', 0o644],

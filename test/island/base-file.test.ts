@@ -1,7 +1,7 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { BaseFile, BaseFiles } from '../../src/island/node/storage/base-file.ts';
@@ -89,9 +89,9 @@ describe('base model transfer', () => {
     expect(existsSync(folder)).toBe(false);
   });
 
-  it('reads back any range like an array', () => {
+  it('reads back any range like an array', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-sink-'));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 50 }), fc.nat(), fc.nat(), (bytes, a, b) => {
         const file = new BaseFile(path.join(folder, 'f'), bytes.length);
         const half = a % bytes.length;

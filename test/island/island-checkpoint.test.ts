@@ -1,7 +1,7 @@
 import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodeSafetensors, encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { received } from '../../src/island/core/fragment-clock.ts';
@@ -55,7 +55,7 @@ const read = async (place: string, run = 'a-run'): Promise<IslandCheckpoint> => 
 describe('an island’s checkpoint', () => {
   it('round-trips tensor by tensor, as one valid safetensors file', async () => {
     await fc.assert(
-      fc.asyncProperty(checkpoint, async (saved) => {
+      fc.property(checkpoint, async (saved) => {
         const place = folder();
         await saveIslandCheckpoint(checkpointFolder(place), saved);
         expect(await read(place)).toEqual(saved);
@@ -70,7 +70,7 @@ describe('an island’s checkpoint', () => {
   });
 
   it('is rejected with a remedy if truncated', async () => {
-    const [saved] = fc.sample(checkpoint, 1);
+    const [saved] = await fc.sample(checkpoint, 1);
     const place = folder();
     await saveIslandCheckpoint(checkpointFolder(place), saved!);
     const file = path.join(place, readdirSync(place)[0]!);
@@ -84,7 +84,7 @@ describe('an island’s checkpoint', () => {
 
   async function withMetadata(change: Readonly<Record<string, string | undefined>>): Promise<string> {
     const place = folder();
-    await saveIslandCheckpoint(checkpointFolder(place), fc.sample(checkpoint, 1)[0]!);
+    await saveIslandCheckpoint(checkpointFolder(place), (await fc.sample(checkpoint, 1))[0]!);
     const file = path.join(place, readdirSync(place)[0]!);
     const { tensors, metadata } = decodeSafetensors(readFileSync(file), file);
     writeFileSync(file, encodeSafetensors(tensors, JSON.parse(JSON.stringify({ ...metadata, ...change }))));
@@ -123,7 +123,7 @@ describe('an island’s checkpoint', () => {
   });
 
   it('is rejected if it belongs to another run', async () => {
-    const [saved] = fc.sample(checkpoint, 1);
+    const [saved] = await fc.sample(checkpoint, 1);
     const place = folder();
     await saveIslandCheckpoint(checkpointFolder(place), saved!);
     await expect(read(place, 'another')).rejects.toThrow(/belongs to run a-run, not to another/);
@@ -137,7 +137,7 @@ describe('a damaged checkpoint', () => {
 
   async function threeCheckpoints(damage: (file: string) => void, damaged: readonly string[]) {
     const [place, said] = [folder(), [] as string[]];
-    const [saved] = fc.sample(checkpoint, 1);
+    const [saved] = await fc.sample(checkpoint, 1);
     for (const id of ['1', '2', '3'])
       await saveIslandCheckpoint(checkpointFolder(place), { ...saved!, checkpoint: id });
     for (const id of damaged) damage(path.join(place, `checkpoint-${id}.safetensors`));

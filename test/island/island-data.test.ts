@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it, vi } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
@@ -226,7 +226,7 @@ describe('a small corpus', () => {
   it('is sharded for any number of documents and islands', async () => {
     let number = 0;
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(fc.integer({ min: 0, max: 200 }), { minLength: 2, maxLength: 12 }),
         fc.integer({ min: 1, max: 9 }),
         fc.boolean(),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type ConnectionEnd, type Route, RouteSearch } from '../../src/island/transport/route-search.ts';
 
@@ -16,7 +16,7 @@ describe('RouteSearch', () => {
     const search = new RouteSearch(routes(3), 60, 0, () => 1);
     const tried: [string, number][] = [];
     let nowMs = 0;
-    for (let waitMs: number | null = 0; waitMs !== null; ) {
+    for (let waitMs: number | null = 0; waitMs !== null;) {
       const host = hostOf(search.route);
       nowMs += 1_000;
       waitMs = search.after({ ...failed, why: `${host} is away` }, nowMs);
@@ -62,8 +62,8 @@ describe('RouteSearch', () => {
     expect(hostOf(search.route)).toBe('10.0.0.1');
   });
 
-  it('doubles its jittered delay, capped at five seconds initially and thirty overall', () => {
-    fc.assert(
+  it('doubles its jittered delay, capped at five seconds initially and thirty overall', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { minLength: 1, maxLength: 60 }), (draws) => {
         let draw = 0;
         const search = new RouteSearch(routes(1), 1e9, 0, () => draws[draw++ % draws.length]!);

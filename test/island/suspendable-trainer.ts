@@ -52,7 +52,7 @@ export async function suspendableTrainer(
   await trainer.prepare({ ...place, ...machine, job, fragments, data }, globals);
   await trainer.skipTo(0);
   const steps = async (count: number): Promise<void> => {
-    for (let done = 0; done < count; ) if ((await trainer.step()) !== null) done++;
+    for (let done = 0; done < count;) if ((await trainer.step()) !== null) done++;
   };
   return { trainer, holder, platform, flag, starts, steps };
 }

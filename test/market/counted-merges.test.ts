@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { type CountedMerges, MAX_GAPS, withMerge } from '../../src/market/core/model/counted-merges.ts';
 
@@ -6,8 +6,8 @@ const NONE: CountedMerges = { fragment: 0, merged: -1, tokens: 0 };
 const countOf = (versions: readonly number[], counted = NONE) =>
   versions.reduce((sum, version) => withMerge(sum, version, 1), counted);
 
-it('counts as many merges as a set does, in any order', () => {
-  fc.assert(
+it('counts as many merges as a set does, in any order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(60), { maxLength: 200, size: 'max' }), (versions) => {
       expect(countOf(versions).tokens).toBe(new Set(versions).size);
     }),

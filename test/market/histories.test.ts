@@ -1,13 +1,13 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { JournalCheck } from '../../src/market/core/ledger/journal.ts';
 import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
 import { World } from './world.ts';
 
-it('for any command sequence, the ledger balances, all billing has receipts, and every status has a reason', () => {
+it('for any command sequence, the ledger balances, all billing has receipts, and every status has a reason', async () => {
   const done = new Set<(typeof WHAT)[number]>();
-  fc.assert(
+  await fc.assert(
     fc.property(moves(150), (history) => {
       const world = new World({ feePermille: 20 });
       for (const name of ['A', 'B', 'C', 'D']) world.fund(name, 0.05);

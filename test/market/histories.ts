@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect } from 'vitest';
 import { escrowOf, fundsOf } from '../../src/market/core/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { appendTo, JournalCheck, NO_RECORDS, type StoredJournalRecord } from '../../src/market/core/ledger/journal.ts';
 import {
@@ -26,9 +26,9 @@ const pay = (id: string, from: string, to: string, amountMicro: number, kind: 'p
 });
 
 describe('amounts', () => {
-  it('are read and written exactly, up to the last micro-credit', () => {
+  it('are read and written exactly, up to the last micro-credit', async () => {
     const any = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
-    fc.assert(
+    await fc.assert(
       fc.property(any, (micro) => {
         expect(parseCredits(formatCredits(micro))).toBe(micro);
       }),
@@ -95,8 +95,8 @@ describe('a ledger', () => {
     fc.record({ kind: fc.constant('void' as const), id }),
   );
 
-  it('always sums to zero, is idempotent, and replays to the same state', () => {
-    fc.assert(
+  it('always sums to zero, is idempotent, and replays to the same state', async () => {
+    await fc.assert(
       fc.property(fc.array(entry, { maxLength: 60 }), (asked) => {
         const ledger = newLedger();
         const kept: JournaledEntry[] = [];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
 import { missingIslands, reservedIslands } from '../../src/market/core/matching/capacity.ts';
@@ -224,7 +224,7 @@ describe('a quote matches the outcome of the order', () => {
     return { islandS, cost };
   }
 
-  it('for any offers, windows and prices', () => {
+  it('for any offers, windows and prices', async () => {
     const hour = (from: number, until: number) => ({ fromS: BEGIN_S + 3_600 * from, untilS: BEGIN_S + 3_600 * until });
     const window = fc
       .record({
@@ -238,7 +238,7 @@ describe('a quote matches the outcome of the order', () => {
       fc.record({ islands: fc.integer({ min: 1, max: 3 }), morning: fc.option(window), evening: fc.option(window) }),
       { minLength: 1, maxLength: 4 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         offers,
         fc.integer({ min: 1, max: 4 }),

@@ -1,7 +1,7 @@
 import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import type { Outcome, Reading } from '../../src/meters/core/reading.ts';
 import { modelledPower, ratedPower } from '../../src/meters/machine/load-model.ts';
@@ -101,8 +101,8 @@ describe('RAPL', () => {
     expect(origin).toMatchObject({ quality: 'modelled', insteadOf: expect.stringMatching(/polled too rarely/) });
   });
 
-  it('wraparound never loses or adds energy', () => {
-    fc.assert(
+  it('wraparound never loses or adds energy', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.integer({ min: 1e6, max: 2 ** 38 }), fc.double({ min: 0, max: 0.999, noNaN: true })), {
           minLength: 1,

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type Finding, type SanityInput, sanityFindings } from '../../src/meters/sanity.ts';
 
@@ -130,8 +130,8 @@ describe('inconsistent meters', () => {
   });
 });
 
-it('passes any exporting home by day, and detects its inverted grid sign', () => {
-  fc.assert(
+it('passes any exporting home by day, and detects its inverted grid sign', async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 200, max: 1_500 }),
       fc.integer({ min: 3_500, max: 9_000 }),

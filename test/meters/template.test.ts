@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { at, parsePath } from '../../src/meters/template/json-path.ts';
 import { parseTemplate } from '../../src/meters/template/load.ts';
@@ -149,8 +149,8 @@ describe('a path in JSON', () => {
       expect(parsePath(text)).toBeUndefined();
     },
   );
-  it('parsing any string terminates without throwing', () => {
-    fc.assert(
+  it('parsing any string terminates without throwing', async () => {
+    await fc.assert(
       fc.property(fc.string({ maxLength: 300 }), fc.jsonValue(), (text, json) => {
         const steps = parsePath(text);
         if (steps !== undefined) at(json, steps);
@@ -160,8 +160,8 @@ describe('a path in JSON', () => {
 });
 
 describe('numbers in registers', () => {
-  it('round-trip in either word order', () => {
-    fc.assert(
+  it('round-trip in either word order', async () => {
+    await fc.assert(
       fc.property(
         fc.constantFrom(...REGISTER_TYPE_NAMES),
         fc.bigInt(-(2n ** 63n), 2n ** 64n - 1n),

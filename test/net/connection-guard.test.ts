@@ -1,6 +1,6 @@
 import { connect, Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
 import { JoinRequests } from '../../src/coordinator/server/join-requests.ts';
@@ -122,7 +122,7 @@ describe('a malformed request', () => {
     await serve({ connections: { burst: 10_000, perS: 1_000 } });
     const start = fc.constantFrom('', upgrade('/v1/run'), 'POST /v1/join-requests/a HTTP/1.1\r\nHost: localhost\r\n');
     await fc.assert(
-      fc.asyncProperty(start, fc.uint8Array({ maxLength: 3_000 }), fc.boolean(), async (text, bytes, reset) => {
+      fc.property(start, fc.uint8Array({ maxLength: 3_000 }), fc.boolean(), async (text, bytes, reset) => {
         const { socket } = await stranger();
         socket.write(text);
         socket.write(bytes);
@@ -311,7 +311,7 @@ describe('an overloaded process', () => {
     // Keeps the event loop busy, as 1,000 connections per second would.
     const until = performance.now() + 30_000;
     const busy = setInterval(() => {
-      for (const endMs = performance.now() + 40; performance.now() < endMs; );
+      for (const endMs = performance.now() + 40; performance.now() < endMs;);
     }, 1);
     try {
       let closed = 0;

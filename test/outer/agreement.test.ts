@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { cosineOf, meanCosine, Sample } from '../../src/outer/agreement.ts';
@@ -16,8 +16,8 @@ const STEP = {
 } as const;
 const normOf = (values: Float32Array): number => Math.sqrt(values.reduce((sum, value) => sum + value * value, 0));
 
-it('samples the same elements for any chunking', () => {
-  fc.assert(
+it('samples the same elements for any chunking', async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 300_000 }),
       fc.array(fc.integer({ min: 1, max: 90_000 })),

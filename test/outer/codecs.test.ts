@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodeAll } from '../../src/outer/codecs/codec.ts';
 import { addChunk, type Codec, codecFor, squaresOf } from '../../src/outer/codecs/index.ts';
@@ -81,8 +81,8 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     return decodeAll(codec, sent(codec, values).payload);
   };
 
-  it('matches the reference implementation byte for byte', () => {
-    fc.assert(
+  it('matches the reference implementation byte for byte', async () => {
+    await fc.assert(
       fc.property(finite, (values) => {
         expect(hex(encodeNumbers(name, values))).toBe(hex(referenceBytes(name, values)));
       }),
@@ -92,8 +92,8 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     expect(hex(encodeNumbers(name, many))).toBe(hex(referenceBytes(name, many)));
   });
 
-  it('stays within its error bound and has its declared size, for any length', () => {
-    fc.assert(
+  it('stays within its error bound and has its declared size, for any length', async () => {
+    await fc.assert(
       fc.property(finite, (values) => {
         const codec = codecFor(name, vector(values.length));
         expect(sent(codec, values).payload).toHaveLength(codec.mostBytes);
@@ -106,8 +106,8 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     );
   });
 
-  it('preserves zeros and never flips a sign', () => {
-    fc.assert(
+  it('preserves zeros and never flips a sign', async () => {
+    await fc.assert(
       fc.property(finite, (values) => {
         roundTrip(values).forEach((x, i) => {
           expect(x * values[i]!).toBeGreaterThanOrEqual(0);
@@ -119,8 +119,8 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
   });
 
   // int2 is not idempotent: each round trip shrinks its levels.
-  it.skipIf(name === 'int2')('is nearly idempotent', () => {
-    fc.assert(
+  it.skipIf(name === 'int2')('is nearly idempotent', async () => {
+    await fc.assert(
       fc.property(finite, (values) => {
         const once = roundTrip(values);
         const twice = roundTrip(once);
@@ -201,14 +201,14 @@ describe.each([...NUMBER_CODECS, ...COMPOUND])('sending with codec %s', (name) =
     expect(error).toBeLessThan(0.12);
   });
 
-  it('rejects a payload of the wrong size, and decodes or rejects random bytes', () => {
+  it('rejects a payload of the wrong size, and decodes or rejects random bytes', async () => {
     const fragment = matrix(40, 50, 3);
     const codec = codecFor(name, fragment);
     const { payload } = sent(codec, update(fragment));
     expect(() => decodeAll(codec, payload.subarray(0, payload.length - 1))).toThrow(/cannot be decoded/);
     expect(() => decodeAll(codec, Uint8Array.from([...payload, 1]))).toThrow(/cannot be decoded/);
     expect(() => decodeAll(codec, new Uint8Array(0))).toThrow(/cannot be decoded/);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: payload.length, maxLength: payload.length }), (noise) => {
         try {
           expect(decodeAll(codec, noise)).toHaveLength(fragment.elements);

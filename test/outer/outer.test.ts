@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AVERAGINGS } from '../../src/outer/average.ts';
 import { cutIntoFragments, type Fragment, pack, unpack } from '../../src/outer/fragments/fragments.ts';
@@ -91,9 +91,9 @@ describe('merging a fragment', () => {
     expect(merge(one('w', 2), before, [island(0, 9, 9)], rule({ momentum: 0.9 }))).toBe(before);
   });
 
-  it('is bit-identical for the same order of islands, and close for another', () => {
+  it('is bit-identical for the same order of islands, and close for another', async () => {
     const floats = fc.array(fc.float({ noNaN: true, min: -1, max: 1 }), { minLength: 8, maxLength: 8 });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(floats, { minLength: 1, maxLength: 5 }),
         // Krum breaks ties by order.
@@ -151,8 +151,8 @@ describe('fragments', () => {
     })),
   );
 
-  it('hold every tensor exactly once', () => {
-    fc.assert(
+  it('hold every tensor exactly once', async () => {
+    await fc.assert(
       fc.property(layouts, fc.integer({ min: 1, max: 30 }), (tensors, count) => {
         fc.pre(count <= tensors.length);
         const fragments = cutIntoFragments(tensors, count, 'balanced');

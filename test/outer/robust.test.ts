@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { average } from '../../src/outer/average.ts';
 import type { Fragment } from '../../src/outer/fragments/fragments.ts';
@@ -115,12 +115,12 @@ describe('robust rules', () => {
     expect(Math.hypot(x, y)).toBeLessThan(2);
   });
 
-  it('stay within the range of the updates in every coordinate', () => {
+  it('stay within the range of the updates in every coordinate', async () => {
     const lists = fc.array(fc.array(fc.float({ noNaN: true, min: -5, max: 5 }), { minLength: 4, maxLength: 4 }), {
       minLength: 1,
       maxLength: 7,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(lists, fc.constantFrom(...ROBUST), (islands, averaging) => {
         averaged(averaging, ...islands).forEach((delta, i) => {
           const column = islands.map((island) => -island[i]!);

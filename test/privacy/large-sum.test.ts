@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { SEAL_BYTES } from '../../src/privacy/secure-sum/keys.ts';
 import { addMasks } from '../../src/privacy/secure-sum/masks.ts';
@@ -33,8 +33,8 @@ function logChance(all: number, marked: number, drawn: number, from: number, to:
 
 describe('the ring of a large sum', () => {
   const sizes = fc.integer({ min: 129, max: 400 });
-  it('gives each site `reach` neighbors on each side, symmetrically', () => {
-    fc.assert(
+  it('gives each site `reach` neighbors on each side, symmetrically', async () => {
+    await fc.assert(
       fc.property(sizes, (sites) => {
         const ring = ringOf(random(32), sites)!;
         const partners = Array.from({ length: sites }, (_, site) => partnersOf(site, sites, ring));
@@ -106,12 +106,12 @@ describe('a sum of 140 sites', () => {
   const { sites, context } = federation(140);
   const all = sites.map((site) => maskedUpload(site, context, site.numbers, site.weight));
 
-  it('is the weighted mean of the contributors, despite dropouts', () => {
+  it('is the weighted mean of the contributors, despite dropouts', async () => {
     const order = fc.shuffledSubarray(
       sites.map((_, site) => site),
       { minLength: 98, maxLength: 140 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(order, (there) => {
         const contributions = all.filter(({ site }) => there.includes(site));
         const members = context.committee.filter((site) => there.includes(site));

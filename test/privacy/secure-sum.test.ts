@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { contextOf } from '../../src/privacy/secure-sum/committee.ts';
 import { meanOf, toWords } from '../../src/privacy/secure-sum/fixed-point.ts';
@@ -11,8 +11,8 @@ import { federation, maskedUpload, opened, random, unmasked } from './federation
 const RANGE = 4;
 
 describe('a secure sum', () => {
-  test('is the weighted mean of the contributors, despite dropouts', () => {
-    fc.assert(
+  test('is the weighted mean of the contributors, despite dropouts', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 3, max: 14 }),
         fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { minLength: 14, maxLength: 14 }),
@@ -85,9 +85,9 @@ describe('a secure sum', () => {
     expect(opened(context, contributions, sites, context.committee.slice(0, 8))).toBeUndefined();
   });
 
-  test('hides each update from an honest-but-curious coordinator, for any dropout pattern', () => {
+  test('hides each update from an honest-but-curious coordinator, for any dropout pattern', async () => {
     const phase = fc.constantFrom('on time', 'before', 'late');
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(phase, { minLength: 4, maxLength: 13 }),
         fc.constantFrom('all', undefined),
@@ -187,9 +187,9 @@ describe('fixed point', () => {
 });
 
 describe('Shamir shares', () => {
-  test('reconstruct the secret from any threshold of them, in any order', () => {
+  test('reconstruct the secret from any threshold of them, in any order', async () => {
     const holders = fc.shuffledSubarray([0, 1, 2, 3, 4, 5, 6], { minLength: 5 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), holders, (secret, who) => {
         const shares = split(secret, 5, 7, random);
         expect(combine(who.map((place) => ({ holder: place + 1, bytes: shares[place]! })))).toEqual(secret);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { LinkShare, ON_WIRE } from '../../src/protocol/link-share.ts';
 
@@ -34,8 +34,8 @@ it('late timers do not reduce throughput', () => {
   expect((8 * ON_WIRE * sent!) / 60 / 20e6).toBeGreaterThan(0.98);
 });
 
-it('no one-second window exceeds the cap plus one piece and 0.25 s of catch-up', () => {
-  fc.assert(
+it('no one-second window exceeds the cap plus one piece and 0.25 s of catch-up', async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 50_000, max: 1e9 }),
       fc.array(fc.integer({ min: 0, max: 3_000 }), { minLength: 1, maxLength: 50 }),

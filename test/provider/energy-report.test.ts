@@ -1,7 +1,7 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { islandTotals } from '../../src/coordinator/core/feature-state/energy-state.ts';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
@@ -250,8 +250,8 @@ const step = fc.oneof(
 );
 
 describe('the energy report to the host', () => {
-  it('matches the energy log despite lost or duplicate messages, disconnects, crashes and restarts', () => {
-    fc.assert(
+  it('matches the energy log despite lost or duplicate messages, disconnects, crashes and restarts', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 1, maxLength: 40 }), (steps) => {
         const run = new HomeAndHost();
         try {

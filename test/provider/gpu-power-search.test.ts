@@ -42,7 +42,7 @@ async function machineWith(card: Card, searches = true) {
   const power = (await GpuPower.open({ folder, machineW: card.maxW + REST_W, say() {}, system, searches }))!;
   /** Trains for 20 minutes within a budget for the whole machine. @returns the final limit */
   const train = async (budgetW = card.maxW + REST_W): Promise<number> => {
-    for (const untilMs = state.nowMs + 1_200_000; state.nowMs < untilMs; ) {
+    for (const untilMs = state.nowMs + 1_200_000; state.nowMs < untilMs;) {
       power.aim(budgetW);
       await turn();
       const stepMs = 10_000 / card.speed(state.limitW);

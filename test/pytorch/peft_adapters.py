@@ -96,7 +96,7 @@ def check(run):
     errors["gradient"] = max(error(p.grad, each) for p, each in zip(trained.values(), wanted, strict=True))
     # Rounding may route a few tokens to another expert.
     rounded = island_model(run, job, quantized=True)[0](tokens)
-    errors["int8"] = statistics.median(map(error, rounded[0], expected[0]))
+    errors["int8"] = statistics.median(map(error, rounded[0], expected[0], strict=True))
 
     base = Path(job["model"]["base"])
     if base.name in ADAPTERS:

@@ -14,7 +14,7 @@ import {
 
 /**
  * Runs the steps of deploy/Dockerfile without a Docker engine. Each stage is a folder that stands for `/`, and this
- * Node 24 stands for the base image. The step that creates the user is left out, as it would change this machine.
+ * Node 26 stands for the base image. The step that creates the user is left out, as it would change this machine.
  */
 
 const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-docker-')));
@@ -30,7 +30,7 @@ async function build(dockerfile: string): Promise<{ root: string; entryPoint: re
   for (const line of dockerfile.replaceAll('\\\n', '').split('\n')) {
     const [, instruction, rest = ''] = /^([A-Z]+) (.*)/.exec(line) ?? [];
     if (instruction === 'FROM') {
-      expect(rest).toMatch(/^node:24-/);
+      expect(rest).toMatch(/^node:26-/);
       root = workdir = path.join(folder, `stage-${/ AS (\w+)/.exec(rest)?.[1] ?? 'last'}`);
       mkdirSync(path.join(root, 'usr/local/bin'), { recursive: true });
     } else if (instruction === 'WORKDIR') workdir = path.join(root, rest);

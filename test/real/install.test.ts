@@ -74,8 +74,8 @@ async function install(source: string, flags: readonly string[], home: string, e
 describe('an installed copy trains and shows its dashboard', { timeout: INSTALL_TIMEOUT_MS }, () => {
   it.each([
     { source: 'git URL', flags: [], node: 20, npm: 10, args: SHORT_RUN },
-    { source: 'git URL', flags: ['--global'], node: 22, npm: 10, args: SHORT_RUN },
-    { source: 'git URL', flags: ['--global', '--allow-git=all'], node: 24, npm: 12, args: SHORT_RUN },
+    { source: 'git URL', flags: ['--global'], node: 24, npm: 10, args: SHORT_RUN },
+    { source: 'git URL', flags: ['--global', '--allow-git=all'], node: 26, npm: 12, args: SHORT_RUN },
     { source: 'tarball', flags: ['--global'], node: 20, npm: 10, args: ['quickstart', '--steps', '40'] },
     { source: 'tarball', flags: ['--global', '--ignore-scripts'], node: 20, npm: 11, args: SHORT_RUN },
     { source: 'tarball', flags: ['--global'], node: 26, npm: 12, args: SHORT_RUN },
@@ -84,11 +84,11 @@ describe('an installed copy trains and shows its dashboard', { timeout: INSTALL_
     const { target, heliotrope } = await install(source === 'tarball' ? await packed() : gitUrl, flags, home, env);
     await expectTraining([heliotrope, ...args], path.join(home, 'empty'), env);
     expect(diskBytes(target)).toBeLessThan(MAX_INSTALL_BYTES);
-    expect(filesIn(target).some((file) => file.endsWith('/bin/node'))).toBe(node < 24);
+    expect(filesIn(target).some((file) => file.endsWith('/bin/node'))).toBe(node < 26);
   });
 });
 
-it('installs into a project on Node 24, without another Node', { timeout: INSTALL_TIMEOUT_MS }, async () => {
+it('installs into a project on Node 26, without another Node', { timeout: INSTALL_TIMEOUT_MS }, async () => {
   const home = mkdtempSync(path.join(folder, 'machine-'));
   const env = userEnvironment(home, [path.dirname(process.execPath)]);
   const { target, heliotrope } = await install(await packed(), [], home, env);

@@ -1,6 +1,6 @@
 /**
  * The installer with the real uv, whose wheel comes from PyPI. A local server stands in for PyPI's other packages,
- * PyTorch's and AMD's indexes and uv's Python downloads, and its wheels hold a few lines each. Needs Python 3.11 to 3.13.
+ * PyTorch's and AMD's indexes and uv's Python downloads, and its wheels hold a few lines each. Needs Python 3.14.
  */
 
 import { execFileSync, spawn } from 'node:child_process';

@@ -82,9 +82,26 @@ test.each([
   ['json', '{"required": "age"}', /at \/required/],
   ['json', '{"properties": {"age": "number"}}', /at \/properties\/age/],
   ['json', '{"items": {"pattern": "("}}', /Invalid regular expression/],
+  ['json', '{"$ref": "#/a"}', /#\/a is not defined/],
   ['json', '{"items": {"$ref": "#/$defs/a"}}', /#\/\$defs\/a is not defined/],
 ])('%s refuses the answer %s', (reward, answer, problem) => {
   expect(answerProblem(rewardOf(reward), answer)).toMatch(problem);
+});
+
+const draft = (number: number) => ({ $schema: `http://json-schema.org/draft-0${number}/schema#` });
+test.each([
+  [{ items: [{ type: 'string' }], additionalItems: false }, ['a'], ['a', 1]],
+  [{ $recursiveAnchor: true, type: 'array', items: { $recursiveRef: '#' } }, [[]], [1]],
+  [{ ...draft(4), const: 1 }, 1, 2],
+  [{ ...draft(4), minimum: 1, exclusiveMinimum: true }, 2, 1],
+  [{ ...draft(6), type: 'string' }, 'a', 1],
+  [{ ...draft(7), prefixItems: [{ type: 'string' }] }, ['a'], [1]],
+  [{ ...draft(7), dependentRequired: { a: ['b'] } }, { a: 1, b: 1 }, { a: 1 }],
+  [{ $schema: 'https://example.org/own', required: ['a'], default: { $ref: '#/data' } }, { a: 1 }, {}],
+])('applies every keyword of %j, whichever draft it declares', (schema, good, bad) => {
+  const [reward, answer] = [rewardOf('json') as BuiltinReward, JSON.stringify(schema)];
+  expect(answerProblem(reward, answer)).toBeUndefined();
+  expect([good, bad].map((value) => builtinReward(reward, inputOf(JSON.stringify(value), answer)))).toEqual([1, 0]);
 });
 
 test('accepts references, extensions and properties that are named like keywords', () => {

@@ -83,7 +83,7 @@ export function syntheticRepository(config: typeof QWEN3_8B): ReadonlyMap<string
 function repeated(pattern: Buffer, shift: number, shape: readonly number[]): TensorSource {
   const read = (begin: number, end: number): Uint8Array => {
     const bytes = Buffer.allocUnsafe(end - begin);
-    for (let at = 0; at < bytes.length; ) at += pattern.copy(bytes, at, (shift + begin + at) % pattern.length);
+    for (let at = 0; at < bytes.length;) at += pattern.copy(bytes, at, (shift + begin + at) % pattern.length);
     return bytes;
   };
   return {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { decide, newMemory } from '../../src/energy/policy/index.ts';
 import { type SiteFile, siteSchema } from '../../src/energy/site/site-schema.ts';
@@ -82,8 +82,8 @@ it('a home in Auckland trains during its local day', () => {
   expect(local.every((hour) => hour >= 7 && hour <= 18)).toBe(true);
 });
 
-it('a simulated home conserves energy at any machine power', () => {
-  fc.assert(
+it('a simulated home conserves energy at any machine power', async () => {
+  await fc.assert(
     fc.property(
       fc.record({
         latitudeDeg: fc.integer({ min: -66, max: 66 }),

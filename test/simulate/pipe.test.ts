@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Timeline } from '../../src/simulate/core/timeline.ts';
 import { Pipe } from '../../src/simulate/network/pipe.ts';
@@ -50,9 +50,9 @@ it('a broken connection frees its bandwidth and counts the bytes already sent', 
   expect(streams.map(({ carriedBytes }) => carriedBytes)).toEqual([1_000, 3_000]);
 });
 
-it('a link is saturated while transfers are pending, even after a simulated year', () => {
+it('a link is saturated while transfers are pending, even after a simulated year', async () => {
   const transfer = fc.record({ bytes: fc.integer({ min: 600, max: 1e9 }), afterMs: fc.integer({ min: 0, max: 1e5 }) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(transfer, { minLength: 1, maxLength: 40 }), (transfers) => {
       const { send, live } = network(
         1_234.5,

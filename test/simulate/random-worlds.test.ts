@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
@@ -48,8 +48,8 @@ const world: fc.Arbitrary<WorldDescription> = fc
     islands: islands.map((one, i) => ({ ...one, name: `island-${i + 1}` })),
   }));
 
-it('any world finishes, merges only trained tokens, and is deterministic', () => {
-  fc.assert(
+it('any world finishes, merges only trained tokens, and is deterministic', async () => {
+  await fc.assert(
     fc.property(world, (description) => {
       const outcome = simulateWorld(description);
       const { islands, mergedTokens, status } = outcome;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   type EnergyInterval,
@@ -79,7 +79,7 @@ describe('the grid and weather of a simulated home', () => {
   });
 });
 
-it('logged emissions equal the sum of each source times its current carbon intensity', () => {
+it('logged emissions equal the sum of each source times its current carbon intensity', async () => {
   const property = fc.property(
     fc.integer({ min: 1, max: 1_000 }),
     fc.array(fc.integer({ min: 0, max: 400 }), { minLength: 60, maxLength: 60 }),
@@ -114,5 +114,5 @@ it('logged emissions equal the sum of each source times its current carbon inten
       expect(new Set(intervals.map(({ average }) => average.gPerKWh))).toEqual(new Set(factors));
     },
   );
-  fc.assert(property, { numRuns: 15 });
+  await fc.assert(property, { numRuns: 15 });
 });

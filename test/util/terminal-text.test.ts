@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Writable } from 'node:stream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import pc from 'picocolors';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { status } from '../../src/cli/commands/status.ts';
@@ -48,8 +48,8 @@ describe('terminal output', () => {
     ['tell', tell],
     ['printJson', printJson],
     ['a notice of the live display', (text: string) => painterOf().say(text)],
-  ])('of %s contains no control characters', (_, say) => {
-    fc.assert(
+  ])('of %s contains no control characters', async (_, say) => {
+    await fc.assert(
       fc.property(hostile, (text) => {
         out = '';
         say(text);
@@ -70,8 +70,8 @@ describe('terminal output', () => {
       expect(controlCharacters(coloured(other))).toEqual([]);
   });
 
-  it('as JSON parses to the original value', () => {
-    fc.assert(
+  it('as JSON parses to the original value', async () => {
+    await fc.assert(
       fc.property(fc.anything({ withObjectString: true, key: hostile }), hostile, (value, text) => {
         const whole = { value: JSON.parse(JSON.stringify(value ?? null)) as unknown, text };
         expect(JSON.parse(json(whole))).toEqual(JSON.parse(JSON.stringify(whole)));

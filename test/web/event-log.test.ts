@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Events, EventView } from '../../src/api-schemas/history.ts';
 import { withNewest, withOlder } from '../../web/src/data/event-log.ts';
@@ -14,11 +14,11 @@ const answer = (happened: number, before = Number.POSITIVE_INFINITY, most = 3): 
 };
 
 describe('the event log', () => {
-  it('has no gaps or duplicates when new events arrive while older pages are loaded', () => {
+  it('has no gaps or duplicates when new events arrive while older pages are loaded', async () => {
     const reading = fc.array(fc.oneof(fc.constant('older' as const), fc.integer({ min: 0, max: 5 })), {
       maxLength: 30,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(reading, (steps) => {
         let happened = 4;
         let log = answer(happened);

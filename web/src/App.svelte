@@ -144,13 +144,13 @@
   </div>
 </header>
 
-<main id="main" tabindex="-1" class:old={!isPolled && ['stale', 'reconnecting', 'refused'].includes(live.state)} bind:this={main}>
+<main id="main" tabindex="-1" class={{ old: !isPolled && ['stale', 'reconnecting', 'refused'].includes(live.state) }} bind:this={main}>
   <HostExited />
   <SimulatedBanner />
   <!-- The key is outside, or the previous page would be mounted with the new path while the next one loads. -->
   {#key `${page} ${subject} ${router.parts[3]}`}
     {#await PAGES[page]!() then module}
-      {@const Shown = module.default as unknown as Page}
+      {const Shown = $derived(module.default as unknown as Page)}
       {#if !awaitsSession}<Shown run={subject} island={router.parts[3] ?? ''} />{/if}
     {:catch}
       <p role="alert">This page could not be loaded: the host is not responding. <a href={router.path} target="_self">Try again</a></p>

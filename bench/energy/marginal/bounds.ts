@@ -58,7 +58,7 @@ export function minRateSum({ zones }: Rates, demand: Demand, machinesPerZone = N
 
 /** Hoare's selection: moves the `k + 1` smallest values to the front. @returns the largest of them */
 function select(values: Float64Array, k: number): number {
-  for (let low = 0, high = values.length - 1; low < high; ) {
+  for (let low = 0, high = values.length - 1; low < high;) {
     const pivot = values[k]!;
     let [i, j] = [low, high];
     while (i <= j) {

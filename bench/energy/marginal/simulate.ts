@@ -155,7 +155,7 @@ export function arrivalsOf(load: number, first: number, last: number): number[] 
   const random = seededRandom(55);
   const meanSteps = ASSUMED.workS / STEP_S / (load * ASSUMED.machines);
   const steps: number[] = [];
-  for (let at = first; ; ) {
+  for (let at = first; ;) {
     at -= meanSteps * Math.log(1 - random.uniform());
     if (at >= last) return steps;
     steps.push(ARRIVAL_STEPS * Math.floor(at / ARRIVAL_STEPS));

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import sys as _sys
 from importlib import import_module as _import_module
 from typing import TYPE_CHECKING, Any
+
+# The program adds this package to any Python that HELIOTROPE_PYTHON names, without pip's version check.
+if _sys.version_info < (3, 14):  # noqa: UP036
+    raise ImportError(f"Heliotrope needs Python 3.14 or later, but {_sys.executable} is older.")
 
 from heliotrope import _compat
 from heliotrope.errors import HelioError

@@ -18,13 +18,11 @@ from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any
 
 _TABLE = json.loads(Path(__file__).with_name("_renamed.json").read_text(encoding="utf-8"))
 _MODULES: Mapping[str, str] = _TABLE["modules"]
 _NAMES: Mapping[str, Mapping[str, str]] = _TABLE["names"]
-
-_Class = TypeVar("_Class", bound=type[Any])
 
 
 def install() -> None:
@@ -33,13 +31,13 @@ def install() -> None:
         sys.meta_path.insert(0, _Finder())
 
 
-def inserted_parameter(name: str, kind: type) -> Callable[[_Class], _Class]:
+def inserted_parameter[Class: type[Any]](name: str, kind: type) -> Callable[[Class], Class]:
     """Let a constructor also take its positional arguments as it did before a release inserted `name`.
 
     :param kind: the type of `name`. An argument of another type in its place belongs to the next parameter.
     """
 
-    def decorate(cls: _Class) -> _Class:
+    def decorate(cls: Class) -> Class:
         signature, init = inspect.signature(cls), cls.__init__
         index, default = list(signature.parameters).index(name), signature.parameters[name].default
 

@@ -198,7 +198,7 @@ def watch_pipe(pipe: Pipe, received: Callable[[Any], None], closed: Callable[[],
         def read() -> None:
             try:
                 message = pipe.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 stop()
                 closed()
             else:

@@ -47,7 +47,7 @@ class Fingerprint:
                 for name, (count, norm, projection) in read["sketches"].items()
             }
             return Fingerprint(dict(read["hashes"]), sketches, dict(read["settings"]))
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             raise HelioError(
                 "HELIO-4004",
                 "The fingerprint of the run's model cannot be read.",

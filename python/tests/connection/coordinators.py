@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import wraps
 from pathlib import Path
-from typing import Any, ParamSpec
+from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -29,14 +29,13 @@ from heliotrope.connection import (
 from heliotrope.protocol.frames import Content, encode_frames
 from heliotrope.protocol.hashes import content_hash
 
-P = ParamSpec("P")
 Talk = Callable[["Peer"], Awaitable[None]]
 
 # Ends a test that hangs. Starting a real host can take minutes on a busy machine.
 TEST_TIMEOUT_S = 300
 
 
-def within_time(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+def within_time[**P](test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     @wraps(test)
     def run(*args: P.args, **kwargs: P.kwargs) -> None:
         asyncio.run(asyncio.wait_for(test(*args, **kwargs), TEST_TIMEOUT_S))
@@ -199,7 +198,7 @@ class Island:
                 )
         return [item for item in self.heard if kind_of(item) == kind][times - 1]
 
-    async def __aenter__(self) -> "Island":
+    async def __aenter__(self) -> Island:
         return self
 
     async def __aexit__(self, *_: object) -> None:

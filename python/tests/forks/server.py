@@ -117,7 +117,7 @@ def serve(listener: socket.socket, folder: Path, owner_pid: int) -> Request:
                 client = listener.accept()[0]
                 try:
                     request = receive(client)
-                except (EOFError, OSError):
+                except EOFError, OSError:
                     client.close()
                     continue
                 link = folder / "forks" / str(request.client_pid)

@@ -31,7 +31,7 @@ def install() -> Any:
     assert "torch" not in sys.modules
     with tempfile.TemporaryDirectory() as folder:
         library = Path(folder) / "no_accelerator.so"
-        command = ["c++", "-std=c++17", "-shared", "-fPIC", "-x", "c++", "-", "-o", str(library)]
+        command = ["c++", "-std=c++23", "-shared", "-fPIC", "-x", "c++", "-", "-o", str(library)]
         subprocess.run(command, input=_NO_ACCELERATOR, text=True, check=True)
         ctypes.CDLL(str(library), ctypes.RTLD_GLOBAL)
 

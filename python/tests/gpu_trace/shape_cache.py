@@ -26,7 +26,7 @@ def call(operator: Any, args: Any, kwargs: dict[str, Any]) -> Any:
     try:
         key = operator, _key(args), tuple(kwargs), _key(kwargs.values())
         repeat = _repeats[key]
-    except (_UncacheableError, TypeError):
+    except _UncacheableError, TypeError:
         repeat = None
     except KeyError:
         result = operator(*args, **kwargs)

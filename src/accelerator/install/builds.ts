@@ -53,7 +53,7 @@ export const PACKAGES: readonly string[] = [
   'accelerate==1.16.0',
   'bitsandbytes==0.51.0',
   'cryptography==51.0.1',
-  'numpy==2.4.6',
+  'numpy==2.6.0',
   'peft==0.22.0',
   'pillow==13.1.0',
   'safetensors==0.8.0',
@@ -71,6 +71,13 @@ export const KERNEL_PACKAGES: readonly string[] = ['einops==0.8.2', 'fla-core==0
 /** Only the GPU builds for Linux include Triton. */
 export const kernelPackagesFor = (device: string, platform: NodeJS.Platform = process.platform): readonly string[] =>
   platform === 'linux' && (device === 'cuda' || device === 'xpu') ? KERNEL_PACKAGES : [];
+
+/** The oldest minor version of Python 3 that runs `python/src`. The builds for older GPUs have no wheels for a later one. */
+export const MIN_PYTHON = 14;
+
+/** The newest minor version of Python 3 for which a build has wheels. */
+export const maxPythonFor = ({ version }: Pick<Build, 'version'>): number =>
+  Number(version.split('.')[1]) >= 15 ? 15 : MIN_PYTHON;
 
 const PYTORCH_INDEX = 'https://download.pytorch.org/whl';
 const AMD_INDEX = 'https://stable.repo.amd.com/rocm/whl-next';

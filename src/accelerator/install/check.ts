@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process';
 import { foreignCode } from '../../util/foreign-errors.ts';
+import { MIN_PYTHON } from './builds.ts';
 import { type Pytorch, pythonEnvironment } from './environment.ts';
 
 export type Health =
@@ -24,6 +25,8 @@ for package in importlib.metadata.distributions():
 
 const CHECK_IMPORTS = `
 import platform, sys
+if sys.version_info < (3, ${MIN_PYTHON}):
+    sys.exit(f"it has Python {platform.python_version()}, and Heliotrope needs 3.${MIN_PYTHON} or later")
 import cryptography, numpy, safetensors, torch, websockets
 if (torch.ones(2, 2) @ torch.ones(2, 2)).sum().item() != 8:
     sys.exit("a matrix product gave a wrong result")

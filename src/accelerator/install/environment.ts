@@ -9,15 +9,16 @@
  *     install.lock     held while a process changes this folder
  */
 
-import { existsSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { orUndefined } from '../../util/attempt.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';
 import { readRebuildable } from '../../util/json-file.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
-import type { Build } from './builds.ts';
+import { type Build, MIN_PYTHON } from './builds.ts';
 
 const installedSchema = z.object({
   folder: z.string().regex(/^env-\w+$/),
@@ -30,8 +31,7 @@ export type Installed = z.infer<typeof installedSchema>;
 
 /** A Python interpreter that should have PyTorch: the user's own (`HELIOTROPE_PYTHON`), or the managed one. */
 export type Pytorch =
-  | { readonly source: 'own'; readonly python: string; readonly installed?: undefined }
-  | ManagedPytorch;
+  { readonly source: 'own'; readonly python: string; readonly installed?: undefined } | ManagedPytorch;
 
 export interface ManagedPytorch {
   readonly source: 'managed';
@@ -55,10 +55,16 @@ export function recordedPytorch(environment: NodeJS.ProcessEnv): ManagedPytorch 
   return { source: 'managed', python: pythonIn(path.join(pytorchFolder(environment), installed.folder)), installed };
 }
 
+/** Whether an earlier version created the environment with a Python that cannot run `python/src`. */
+function hasOldPython({ python }: ManagedPytorch): boolean {
+  const settings = orUndefined(() => readFileSync(path.join(python, '..', '..', 'pyvenv.cfg'), 'utf8'));
+  return Number(/^version(?:_info)? *= *3\.(\d+)/m.exec(settings ?? '')?.[1]) < MIN_PYTHON;
+}
+
 export function findManaged(environment: NodeJS.ProcessEnv): ManagedPytorch | undefined {
   const managed = recordedPytorch(environment);
   // The interpreter is a link, which breaks when the system's Python is removed.
-  return managed !== undefined && existsSync(managed.python) ? managed : undefined;
+  return managed !== undefined && existsSync(managed.python) && !hasOldPython(managed) ? managed : undefined;
 }
 
 /** `HELIOTROPE_PYTHON`, else the managed install. Starts no process. */

@@ -69,7 +69,7 @@ export function requireIndexUrl(url: string, subject: string): string {
   );
 }
 
-const pathsOf = ({ platform }: Probe): path.PlatformPath => (platform === 'win32' ? path.win32 : path.posix);
+const pathsOf = ({ platform }: Probe): typeof path.posix => (platform === 'win32' ? path.win32 : path.posix);
 const homeOf = ({ platform, environment }: Probe): string =>
   (platform === 'win32' ? environment.USERPROFILE : environment.HOME) ?? homedir();
 

@@ -13,7 +13,7 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes } from '../../util/format.ts';
 import { sqliteCode } from '../../util/sqlite-errors.ts';
 import { systemProbe } from '../gpus/probe.ts';
-import { type Build, describeBuild, kernelPackagesFor, PACKAGES } from './builds.ts';
+import { type Build, describeBuild, kernelPackagesFor, MIN_PYTHON, maxPythonFor, PACKAGES } from './builds.ts';
 import { checkPytorch } from './check.ts';
 import {
   findManaged,
@@ -33,8 +33,6 @@ const LOCK_FILE = 'install.lock';
 const LOCK_TIMEOUT_MS = 24 * 3_600_000;
 const LOCK_POLL_MS = 2_000;
 const PROGRESS_INTERVAL_MS = 10_000;
-/** The minor versions of Python 3 for which every build has wheels, and the newest one to download. */
-const PYTHON = { min: 11, max: 14, download: 13 };
 const RETRY = 'Run `heliotrope pytorch install` to try again; finished downloads are kept.';
 
 export const isCurrent = (installed: Installed, build: Build): boolean =>
@@ -172,12 +170,13 @@ async function createEnvironment(folder: string, plan: InstallPlan, context: Ins
     doing: 'look for Python',
     remedy: 'Run `heliotrope pytorch remove`, then install again.',
   });
-  const base = suitablePython(listed, process.arch);
+  const maxMinor = maxPythonFor(build);
+  const base = suitablePython(listed, process.arch, maxMinor);
   if (base === undefined) say('Downloading Python, because this system has no suitable version.');
   await uv({
-    args: ['venv', '--no-project', '--python', base ?? `cpython>=3.${PYTHON.min},<3.${PYTHON.download + 1}`, folder],
+    args: ['venv', '--no-project', '--python', base ?? `cpython>=3.${MIN_PYTHON},<3.${maxMinor + 1}`, folder],
     doing: base === undefined ? 'download Python' : `create an environment with ${base}`,
-    remedy: `Install Python 3.${PYTHON.min} to 3.${PYTHON.max}, or name a mirror in UV_PYTHON_INSTALL_MIRROR, and try again.`,
+    remedy: `Install Python 3.${maxMinor}, or name a mirror in UV_PYTHON_INSTALL_MIRROR, and try again.`,
   });
 
   const python = pythonIn(folder);
@@ -220,14 +219,14 @@ function hasHeaders({ path: program, version }: z.output<typeof pythonSchema>): 
  * The newest supported Python, preferring one with headers.
  * @param listed the JSON of `uv python list`, which has the newest version first
  */
-export function suitablePython(listed: string, arch: string): string | undefined {
+export function suitablePython(listed: string, arch: string, maxMinor = MIN_PYTHON): string | undefined {
   const suitable = [tryParseJson(listed)]
     .flat()
     .flatMap((entry) => pythonSchema.safeParse(entry).data ?? [])
     .filter((python) => {
       const minor = Number(python.version.split('.')[1]);
       const isNative = python.arch.startsWith(arch === 'arm64' ? 'aarch64' : 'x86_64');
-      return isNative && minor >= PYTHON.min && minor <= PYTHON.max;
+      return isNative && minor >= MIN_PYTHON && minor <= maxMinor;
     });
   return (suitable.find(hasHeaders) ?? suitable[0])?.path;
 }

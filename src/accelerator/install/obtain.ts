@@ -21,8 +21,7 @@ export interface ObtainOptions extends InstallContext {
 }
 
 export type Obtained<P extends Pytorch = Pytorch> =
-  | { readonly kind: 'ready'; readonly pytorch: P }
-  | { readonly kind: 'unavailable'; readonly reason: string };
+  { readonly kind: 'ready'; readonly pytorch: P } | { readonly kind: 'unavailable'; readonly reason: string };
 
 /**
  * Provides a PyTorch for an island: the user's own, an installed build that fits, or a new install. A managed install

@@ -11,23 +11,23 @@ import { pytorchFolder } from './environment.ts';
 import { download, failureOf, listFiles } from './index-client.ts';
 import { type IndexSettings, redact } from './index-settings.ts';
 
-export const UV_VERSION = '0.13.15';
+export const UV_VERSION = '0.14.1';
 
 /** By Node's platform and architecture. The hashes are PyPI's. */
 export const UV_WHEELS: Readonly<Record<string, { readonly tag: string; readonly sha256: string }>> = {
   'darwin-arm64': {
     tag: 'macosx_11_0_arm64',
-    sha256: 'ad07db18d9b73584fdd080232756121175c8444f09a1c2198c5652f5ff28a796',
+    sha256: 'af572daf13d1b8c83e5cb89e44ce5fd59e38df33a7a65945f9714e7b762f2912',
   },
   'linux-arm64': {
     tag: 'manylinux_2_28_aarch64',
-    sha256: '7f8d136d62775710dbcf4b00b784ffbee59151d6f6a68e5dc832505290fb4086',
+    sha256: 'a0a50e23316773a952bc29f689855e59d068d6f6be43501ada6aa2ddc873be44',
   },
   'linux-x64': {
     tag: 'manylinux2014_x86_64.manylinux_2_17_x86_64',
-    sha256: '58264a947daa2a6da71cd7d63542c0cb3369e70aec905fa13d936d7c67c93b28',
+    sha256: '95742d9e737d89a0e196341fa93908a31714da6a1f1473dfac493e2ff2860c32',
   },
-  'win32-x64': { tag: 'win_amd64', sha256: '6183584b554ee33119f58fde4fb7b30bbabc31515a8b4f6bcc7933dc9810c97b' },
+  'win32-x64': { tag: 'win_amd64', sha256: 'e3a5aa95b90f52e58ce0b9ae0bb35651c576b5ac3086ac761ef08170efb6c469' },
 };
 
 /** Enough for the largest build at 1 Mbit/s. uv detects a stalled connection itself. */

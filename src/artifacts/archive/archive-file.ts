@@ -1,7 +1,7 @@
 import { closeSync, createReadStream, openSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import { createGunzip } from 'node:zlib';
-import { Parser, type ReadEntry } from 'tar';
+import { type EntryData, Parser } from 'tar';
 import { EARLIER_MODEL } from '../../protocol/result.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
@@ -73,15 +73,7 @@ export async function unpackRun(file: string, into: string, withKeys: boolean): 
   const size = sizeOf(file);
   const unpacking = new Unpacking(file, into, withKeys);
   const parser = new Parser({ strict: true });
-  let failure: unknown;
-  parser.on('error', (error: unknown) => {
-    failure ??= error;
-  });
-  parser.on('entry', (entry: ReadEntry) => unpacking.take(entry));
   let isComplete = false;
-  parser.on('eof', () => {
-    isComplete = true;
-  });
   const source = createReadStream(file);
   const unzipped = source.pipe(createGunzip({ chunkSize: 2 ** 18 }));
   source.on('error', (error) => unzipped.destroy(error));
@@ -92,8 +84,13 @@ export async function unpackRun(file: string, into: string, withKeys: boolean): 
       if (bytes > FREE_BYTES + MAX_RATIO * size)
         throw unpacking.foreign('it expands to far more data than a run would');
       // Bytes after the tar end marker are not parsed, but still count toward the size limit.
-      if (!isComplete) parser.write(chunk);
-      if (failure !== undefined) throw failure;
+      if (!isComplete) parser.push(chunk);
+      for (let event = parser.next(); event !== undefined && !isComplete; event = parser.next()) {
+        if (event.type === 'entry') unpacking.take(event.entry);
+        else if (event.type === 'body') unpacking.write(event.data);
+        else if (event.type === 'entryEnd') unpacking.close();
+        else isComplete = true;
+      }
     }
     if (!isComplete) throw unpacking.foreign('it is truncated');
   } catch (error) {
@@ -125,9 +122,9 @@ class Unpacking {
     this.#withKeys = withKeys;
   }
 
-  take(entry: ReadEntry): void {
+  take(entry: EntryData): void {
     const name = entry.path.replace(/^(\.\/)+/, '').replace(/\/+$/, '');
-    if (entry.type === 'Directory') return void entry.resume();
+    if (entry.type === 'Directory') return;
     if (entry.type !== 'File' && entry.type !== 'OldFile') throw this.foreign(`${quoted(name)} is not a regular file`);
     if (path.isAbsolute(name) || /[\\\0]/.test(name) || name.split('/').includes('..'))
       throw this.foreign(`it contains a path outside the archive, ${quoted(name)}`);
@@ -135,13 +132,21 @@ class Unpacking {
     if (SECRET.test(name)) this.#hasKeys = true;
     if (!isArchivedFile(name, this.#withKeys)) {
       if (!SECRET.test(name)) this.#others++;
-      return void entry.resume();
+      return;
     }
     if (this.#names.has(name)) throw this.foreign(`it contains ${name} twice`);
     this.#names.add(name);
     if (entry.size > (MAX_BYTES[name] ?? Number.POSITIVE_INFINITY))
       throw this.foreign(`${name} is too large (${entry.size} bytes)`);
-    this.#write(entry, name);
+    const target = path.join(this.#into, name);
+    makeFolder(path.dirname(target));
+    this.#open = openSync(target, 'wx', SECRET.test(name) ? 0o600 : 0o666);
+  }
+
+  /** Drops the content of an entry that is skipped. */
+  write(chunk: Uint8Array): void {
+    if (this.#open === undefined) return;
+    for (let at = 0; at < chunk.length;) at += writeSync(this.#open, chunk, at);
   }
 
   /** @throws HelioError HELIO-3001 if a required file is missing */
@@ -162,17 +167,6 @@ class Unpacking {
       `${this.#file} is not an exported run: ${why}.`,
       'Pass the complete file that `heliotrope runs export` wrote.',
     );
-  }
-
-  #write(entry: ReadEntry, name: string): void {
-    const target = path.join(this.#into, name);
-    makeFolder(path.dirname(target));
-    const descriptor = openSync(target, 'wx', SECRET.test(name) ? 0o600 : 0o666);
-    this.#open = descriptor;
-    entry.on('data', (chunk: Buffer) => {
-      for (let at = 0; at < chunk.length; ) at += writeSync(descriptor, chunk, at);
-    });
-    entry.on('end', () => this.close());
   }
 }
 

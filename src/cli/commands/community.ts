@@ -99,7 +99,7 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
 
 async function listJobs(context: CommandContext): Promise<number> {
   const jobs: HostedJob[] = [];
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const page = await ask<JobList>(
       context,
       'GET',

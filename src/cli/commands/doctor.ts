@@ -159,8 +159,8 @@ async function tryGpu(selection: Selection | undefined, environment: NodeJS.Proc
 
 function node(): Finding {
   const major = Number(process.versions.node.split('.')[0]);
-  const fix = major >= 24 ? {} : { fix: 'Install Node 24, or start the `heliotrope` command, which downloads it.' };
-  return { name: 'Node', ok: major >= 24, found: process.versions.node, ...fix };
+  const fix = major >= 26 ? {} : { fix: 'Install Node 26, or start the `heliotrope` command, which downloads it.' };
+  return { name: 'Node', ok: major >= 26, found: process.versions.node, ...fix };
 }
 
 function cpu(): Finding {

@@ -69,7 +69,7 @@ const answerWith =
       if (usual === undefined) throw missing(flag);
       return read(flag, usual);
     }
-    for (let refusal = ''; ; ) {
+    for (let refusal = ''; ;) {
       const text = (await ask(`${refusal}${question}`, usual ?? '')).trim() || (usual ?? '');
       try {
         if (text !== '') return read('The answer', text);

@@ -306,7 +306,7 @@ export class JobCommands {
   /** Tells each change of a trial's state, through any outage. Fails unless a trial has succeeded. */
   async #followSweep(submitted: Sweep): Promise<number> {
     const states = new Map<string, string>();
-    for (let sweep = submitted; ; ) {
+    for (let sweep = submitted; ;) {
       for (const trial of sweep.trials) {
         if (states.get(trial.id) !== trialState(trial)) tell(plain(`${trial.name}: ${trialState(trial)}`));
         states.set(trial.id, trialState(trial));

@@ -61,7 +61,7 @@ export class SliceMap {
 
   /** Cuts [begin, end) of one of a fragment's arrays into short ranges that each lie in one slice. */
   *ranges(fragment: number, begin: number, end: number): Generator<SliceBounds & { readonly owner: OwnedSlice }> {
-    for (let from = begin; from < end; ) {
+    for (let from = begin; from < end;) {
       const owner = this.at(fragment, from);
       // The codec's memory, which only a whole fragment has, may be longer than the fragment.
       const to = Math.min(end, from + RANGE_ELEMENTS, owner.layout.within === undefined ? end : owner.end);

@@ -85,7 +85,7 @@ export class SpillBuffer implements PayloadBuffer {
       file.payloads++;
       const kept = this.#onDisk(file, at, length);
       try {
-        for (let done = 0; done < length; ) done += writeSync(file.descriptor, payload, done, length - done, at + done);
+        for (let done = 0; done < length;) done += writeSync(file.descriptor, payload, done, length - done, at + done);
       } catch (error) {
         kept.release();
         throw error;
@@ -120,7 +120,7 @@ export class SpillBuffer implements PayloadBuffer {
   #read(descriptor: number, at: number, length: number): Payload {
     if (this.#buffer.length < length) this.#buffer = new Uint8Array(length);
     const payload = this.#buffer.subarray(0, length);
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       const count = readSync(descriptor, payload, done, length - done, at + done);
       if (count === 0) throw new Error('the temporary file of updates was truncated');
       done += count;

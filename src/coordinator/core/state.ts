@@ -117,14 +117,7 @@ export interface RunSettings {
 }
 
 export type Phase =
-  | 'gathering'
-  | 'measuring'
-  | 'training'
-  | 'paused'
-  | 'concluding'
-  | 'finished'
-  | 'interrupted'
-  | 'failed';
+  'gathering' | 'measuring' | 'training' | 'paused' | 'concluding' | 'finished' | 'interrupted' | 'failed';
 
 /** A relay's name is bound to its key, like an island's. */
 export interface KnownRelay {

@@ -168,7 +168,7 @@ export class SliceRoutes {
       'content-length': bytes.length,
       'cache-control': 'no-store',
     });
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const piece = bytes.subarray(at, at + (up?.pieceBytes ?? PIECE_BYTES));
       at += piece.length;
       await up?.turn(piece.length);

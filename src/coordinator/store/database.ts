@@ -47,7 +47,7 @@ export async function insertRows(
   rows: readonly (readonly Value[])[],
   tail = '',
 ): Promise<void> {
-  for (let at = 0; at < rows.length; ) {
+  for (let at = 0; at < rows.length;) {
     // Insert rows in batches whose sizes are powers of two, so that few different statements are prepared.
     const count = Math.min(MAX_ROWS, 2 ** Math.floor(Math.log2(rows.length - at)));
     const some = rows.slice(at, at + count);

@@ -35,7 +35,7 @@ export async function* recut(pieces: Pieces, length: number): AsyncGenerator<Uin
   let part = new Uint8Array(length);
   let filled = 0;
   for await (const piece of pieces) {
-    for (let at = 0; at < piece.length; ) {
+    for (let at = 0; at < piece.length;) {
       const taken = Math.min(length - filled, piece.length - at);
       part.set(piece.subarray(at, at + taken), filled);
       at += taken;

@@ -210,7 +210,7 @@ export class S3Blobs implements BlobStore {
 
   /** Downloads an object by ranges, so that a broken connection costs only one piece. @param whole receives them */
   async *#ranges(hash: string, size: number, whole?: Uint8Array): AsyncGenerator<Uint8Array> {
-    for (let at = 0; at < size; ) {
+    for (let at = 0; at < size;) {
       const end = Math.min(size, at + PIECE_BYTES);
       const headers = { range: `bytes=${at}-${end - 1}` };
       const into = whole && { into: whole.subarray(at, end) };

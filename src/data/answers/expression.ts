@@ -22,13 +22,13 @@ export function evaluate(text: string): number | undefined {
 
   // A syntax error gives NaN, which every operation passes on.
   function sum(): number {
-    for (let value = product(); ; )
+    for (let value = product(); ;)
       if (take('+')) value += product();
       else if (take('-')) value -= product();
       else return value;
   }
   function product(): number {
-    for (let value = power(); ; )
+    for (let value = power(); ;)
       if (take('*') || ['frac', 'sqrt', 'pi', '('].includes(tokens[0]!)) value *= power();
       else if (take('/')) value /= power();
       else return value;

@@ -1,6 +1,7 @@
 /**
  * Renders chat templates for runs that began with versions 1 to 4 of the text reader, which keep their tokens. They use
  * the Jinja library's own interpreter, whose text differs from that of `transformers` for some templates and values.
+ * The library therefore stays at 0.5.11: later versions scope macros and round numbers differently.
  */
 import { Template } from '@huggingface/jinja';
 

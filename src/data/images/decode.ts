@@ -50,10 +50,12 @@ const compile = (file: string): object => new WebAssembly.Module(readFileSync(lo
 
 interface PngExports {
   readonly memory: { readonly buffer: ArrayBuffer };
+  __wbindgen_start(): void;
+  __externref_table_dealloc(reference: number): void;
   __wbindgen_malloc(bytes: number, alignment: number): number;
   __wbindgen_free(pointer: number, bytes: number, alignment: number): void;
   /** Takes ownership of the file's bytes, and passes the pixels to an imported function. */
-  decode(pointer: number, bytes: number): number;
+  decode(pointer: number, bytes: number): readonly [reference: number];
 }
 
 let pngModule: object | undefined;
@@ -79,19 +81,19 @@ function startPng(): Decoder {
   const fail = (): never => {
     throw new Error('invalid PNG data');
   };
-  const wbg = Object.fromEntries(
-    WebAssembly.Module.imports(pngModule).map(({ name }) => [
-      name,
-      name.startsWith('__wbg_newwithownedu8clampedarray') ? takePixels : fail,
-    ]),
-  );
-  const wasm = new WebAssembly.Instance(pngModule, { wbg }).exports as PngExports;
+  // The table of references needs no initial values, because no result is read from it.
+  const importOf = (name: string): unknown =>
+    name.startsWith('__wbg_new_with_owned_u8') ? takePixels : name.endsWith('_externref_table') ? () => {} : fail;
+  const imports = Object.fromEntries(WebAssembly.Module.imports(pngModule).map(({ name }) => [name, importOf(name)]));
+  const wasm = new WebAssembly.Instance(pngModule, { './squoosh_png_bg.js': imports }).exports as PngExports;
+  wasm.__wbindgen_start();
   return (bytes) => {
     const file = withoutPngMetadata(bytes);
     try {
       const pointer = wasm.__wbindgen_malloc(file.length, 1) >>> 0;
       new Uint8Array(wasm.memory.buffer).set(file, pointer);
-      wasm.decode(pointer, file.length);
+      const [reference] = wasm.decode(pointer, file.length);
+      wasm.__externref_table_dealloc(reference);
       return image ?? fail();
     } catch (error) {
       pngInstance = undefined;

@@ -44,7 +44,7 @@ interface Chunk {
 }
 
 function* pngChunks(bytes: Buffer): Generator<Chunk> {
-  for (let at = SIGNATURE_BYTES; at + 12 <= bytes.length; ) {
+  for (let at = SIGNATURE_BYTES; at + 12 <= bytes.length;) {
     const end = at + 12 + bytes.readUInt32BE(at);
     const type = bytes.toString('latin1', at + 4, at + 8);
     if (end > bytes.length) throw new DamagedImage('truncated');
@@ -94,7 +94,7 @@ const hasNoLength = (marker: number): boolean => marker <= 0x01 || (marker >= 0x
 function jpegHeader(bytes: Buffer): ImageHeader | undefined {
   let frame: Buffer | undefined;
   let orientation: number | undefined;
-  for (let at = 2; at + 4 <= bytes.length; ) {
+  for (let at = 2; at + 4 <= bytes.length;) {
     const marker = bytes[at + 1]!;
     if (bytes[at] !== 0xff || marker === 0xff || hasNoLength(marker)) {
       at++;

@@ -42,7 +42,7 @@ const TEST_FILTER = /^is (not )?(\w+)$/;
 function withTestsAsFilters(tokens: readonly Token[]): readonly Token[] {
   const wordAt = (i: number): string | undefined => (tokens[i]?.type === 'Identifier' ? tokens[i].value : undefined);
   const result: Token[] = [];
-  for (let i = 0; i < tokens.length; ) {
+  for (let i = 0; i < tokens.length;) {
     const negation = wordAt(i + 1) === 'not' ? 'not ' : '';
     const begin = i + (negation === '' ? 2 : 3);
     if (wordAt(i) !== 'is' || !BINARY_TESTS.has(wordAt(begin - 1))) {

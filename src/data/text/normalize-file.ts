@@ -198,7 +198,7 @@ function isOnePerLine(start: string): boolean {
 function scan(text: TextFile, size: number, head: Uint8Array, source: Source) {
   let encoding: TextEncoding = detectEncoding(head, source, size > head.length);
   let [hasCarriageReturns, hasBareReturns, wasAscii] = [false, false, true];
-  for (let at = 0; at < size && encoding === 'utf-8'; ) {
+  for (let at = 0; at < size && encoding === 'utf-8';) {
     const read = readBytes(text, at, Math.min(size, at + CHUNK_BYTES));
     if (read.length === 0) break;
     const bytes = Buffer.from(read.buffer, read.byteOffset, at + read.length < size ? wholeLength(read) : read.length);

@@ -88,7 +88,7 @@ export class RecordIndex {
   }
 
   *documents(records: Uint32Array): Generator<Document> {
-    for (let next = 0; next < records.length; ) {
+    for (let next = 0; next < records.length;) {
       const group: { file: number; number: number; begin: number; end: number }[] = [];
       for (let bytes = 0; next < records.length && group.length < GROUP.records && bytes < GROUP.bytes; next++) {
         const [file, number, begin, end] = this.#places.subarray(4 * records[next]!, 4 * records[next]! + 4);

@@ -68,7 +68,7 @@ export function* readPieces(
   lines: 'whole lines' | 'anywhere',
 ): Generator<{ readonly text: string; readonly last: boolean; readonly end: number }> {
   const decoder = new TextDecoder('utf-8', { fatal: true });
-  for (let at = begin; at < end; ) {
+  for (let at = begin; at < end;) {
     const reach = at + PIECE_BYTES;
     const next = reach >= end ? end : lines === 'anywhere' ? cutAt(text, reach, end) : lineStart(text, reach, end);
     const bytes = readBytes(text, at, next);
@@ -117,7 +117,7 @@ export function countLines(text: TextFile, end: number): { readonly lines: numbe
   let isOpen = false;
   for (let at = 0; at < end; at += PIECE_BYTES) {
     const bytes = readBytes(text, at, Math.min(end, at + PIECE_BYTES));
-    for (let from = 0; from < bytes.length; ) {
+    for (let from = 0; from < bytes.length;) {
       const newline = bytes.indexOf(NEWLINE, from);
       const to = newline === -1 ? bytes.length : newline;
       for (let i = from; isBlank && i < to; i++) isBlank = bytes[i]! <= SPACE;

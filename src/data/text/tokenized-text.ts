@@ -38,7 +38,7 @@ export class TokenFile implements TokenStream {
 
   read(from: number, count: number): Uint32Array {
     const bytes = new Uint8Array(count * this.#bytesPerToken);
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const got = readSync(this.#descriptor, bytes, at, bytes.length - at, from * this.#bytesPerToken + at);
       if (got === 0) throw new RangeError(`tokens ${from} to ${from + count} of ${this.length}`);
       at += got;
@@ -225,7 +225,7 @@ function writeTokens(
     try {
       const starts = eachBlock(tokenizer, counted(), (block) => {
         const bytes = encodeTokens(block, bytesPerToken);
-        for (let at = 0; at < bytes.length; ) at += writeSync(descriptor, bytes, at);
+        for (let at = 0; at < bytes.length;) at += writeSync(descriptor, bytes, at);
         length += block.length;
       });
       fsyncSync(descriptor);

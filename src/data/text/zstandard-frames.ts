@@ -24,7 +24,7 @@ export function* zstandardFrames(file: string): Generator<Frame> {
       readSync(descriptor, buffer, 0, count, at);
       return buffer.readUIntLE(0, count);
     };
-    for (let begin = 0; begin < size; ) {
+    for (let begin = 0; begin < size;) {
       const magic = bytes(begin, 4);
       if (magic >>> 4 === SKIPPABLE) {
         begin += 8 + bytes(begin + 4, 4);

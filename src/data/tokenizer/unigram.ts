@@ -27,7 +27,7 @@ export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: Tok
       if (begins[end] !== -1 && candidate <= scores[end]!) return;
       [scores[end], begins[end], tokens[end]] = [candidate, begin, token];
     };
-    for (let begin = 0; begin < word.length; ) {
+    for (let begin = 0; begin < word.length;) {
       const step = word.codePointAt(begin)! > 0xffff ? 2 : 1;
       let single = false;
       for (let end = begin + 1; end <= word.length && end - begin <= longest; end++) {

@@ -15,7 +15,7 @@ export function wordPiece(part: TokenizerComponent): WordModel {
     const characters = [...word];
     if (characters.length > longest) return unknown();
     const ids: number[] = [];
-    for (let begin = 0; begin < characters.length; ) {
+    for (let begin = 0; begin < characters.length;) {
       let end = characters.length;
       let id: number | undefined;
       for (; end > begin; end--) {

@@ -151,7 +151,7 @@ export function cleanerSpeeds(
       }
     }
   const expected: number[] = [];
-  for (let at = 0; at < speeds.length; ) {
+  for (let at = 0; at < speeds.length;) {
     let sum = 0;
     let misses = 0;
     for (const end = at + SCENARIOS; at < end; at++) {

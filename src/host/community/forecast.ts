@@ -79,7 +79,7 @@ export function forecastOf(
   const shares = new Map<string, WorkShare>();
   let start: Pick<Forecast, 'startsAtS' | 'first'> | undefined;
   let jobs = queue.map((job) => ({ ...job, deniedSinceS: null, isStateAsleep: false, trainedS: 0 }));
-  for (let atS = span.fromS; atS < span.untilS; ) {
+  for (let atS = span.fromS; atS < span.untilS;) {
     const minUntilS = atS + RESOLUTION * (atS - nowS);
     // A job with a deadline decides again whenever the rates change.
     const nextHourS = HOUR_S * (Math.floor(minUntilS / HOUR_S) + 1);

@@ -65,7 +65,7 @@ export async function* readFilePart(part: FilePart, from: number, to: number): A
   const handle = await open(part.file);
   try {
     const isSame = (await handle.stat()).mtimeMs === part.mtimeMs;
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const piece = Buffer.allocUnsafe(Math.min(PIECE_BYTES, to - at));
       const { bytesRead } = await handle.read(piece, 0, piece.length, at);
       if (!isSame || bytesRead === 0) throw new Error('A file of the archive has changed.');

@@ -114,8 +114,7 @@ export interface StagingTrainer {
 }
 
 export type StagedProgress =
-  | { readonly kind: 'share'; readonly share: number }
-  | { readonly kind: 'moved'; readonly scale?: number };
+  { readonly kind: 'share'; readonly share: number } | { readonly kind: 'moved'; readonly scale?: number };
 
 export interface IslandStep extends StepResult {
   /** Whether the next step has begun. The next call must then be `step`, which returns its result. */

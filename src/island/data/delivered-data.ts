@@ -265,7 +265,7 @@ function read(
     throw invalidData(`elements ${from} to ${from + count} are outside an array of length ${length}`);
   const width = BYTES_OF[type];
   const copy = new Uint8Array(count * width);
-  for (let at = from; at < from + count; ) {
+  for (let at = from; at < from + count;) {
     const index = Math.floor(at / pieceLength);
     const begin = index * pieceLength;
     const end = Math.min(length, begin + pieceLength);

@@ -51,7 +51,7 @@ export class RowBuffer<Row> {
   #cover(ranges: Ranges, maxChunks: number): Chunk<Row>[] {
     const covering: Chunk<Row>[] = [];
     for (const [first, count] of ranges) {
-      for (let row = first; row < first + count && covering.length < maxChunks; ) {
+      for (let row = first; row < first + count && covering.length < maxChunks;) {
         const chunk = this.#chunkAt(row, first + count);
         this.#chunks.delete(chunk);
         this.#chunks.add(chunk);

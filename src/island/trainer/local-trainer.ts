@@ -291,7 +291,7 @@ export class LocalTrainer implements IslandTrainer {
     await trainer.write(unpack(fragments[0]!, parameters));
     await trainer.load({ ...began, parameters: new Map() });
     let tokens = 0;
-    for (let done = 0; done < steps; ) {
+    for (let done = 0; done < steps;) {
       const result = await this.step(dataLead);
       if (result === null) continue;
       tokens += result.tokens;

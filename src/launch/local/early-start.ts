@@ -23,7 +23,7 @@ export async function withLateArguments(argv: readonly string[]): Promise<readon
     process.once('message', resolve).once('disconnect', () => resolve(undefined));
   });
   if (late === undefined) process.exit(0);
-  if (process.connected) process.disconnect();
+  if (process.connected) process.disconnect?.();
   Object.assign(process.env, late.environment);
   return [...argv.slice(0, -1), ...late.args];
 }

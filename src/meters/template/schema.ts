@@ -302,9 +302,7 @@ export type TemplateOf<S extends Source> = Extract<MeterTemplate, { source: S }>
 export type TermOf<S extends Source> = z.output<(typeof TERMS)[S]>;
 
 export type Simple<T> =
-  | T
-  | { readonly sum: readonly T[] }
-  | { readonly product: readonly T[]; readonly scale?: number | undefined };
+  T | { readonly sum: readonly T[] } | { readonly product: readonly T[]; readonly scale?: number | undefined };
 export type Expression<T> = Simple<T> | { readonly first: readonly Simple<T>[] };
 
 export interface ValueOf<T> {

@@ -47,7 +47,7 @@ export function passesOf(sequences: readonly Uint32Array[]): readonly Pass[] {
   const inputs = sequences.map(inputsOf);
   const order = longestFirst(sequences, inputs);
   const passes: Pass[] = [];
-  for (let [first, last] = [0, order.length - 1]; first <= last; ) {
+  for (let [first, last] = [0, order.length - 1]; first <= last;) {
     const capacity = sizeFor(Math.max(MIN_PASS_TOKENS, inputLength(sequences[order[first]!]!) + SPARE_TOKENS));
     const members: number[] = [];
     let used = 0;

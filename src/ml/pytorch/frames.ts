@@ -34,7 +34,7 @@ export class FrameReader {
 
   /** @throws Error if a frame is too long or its header is not JSON */
   *push(chunk: Uint8Array): Generator<Frame> {
-    for (let at = 0; ; ) {
+    for (let at = 0; ;) {
       const part = this.#parts[this.#part]!;
       const count = Math.min(part.length - this.#filled, chunk.length - at);
       part.set(chunk.subarray(at, at + count), this.#filled);

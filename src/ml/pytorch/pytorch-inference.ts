@@ -135,7 +135,7 @@ export class PyTorchInference implements InferenceEngine {
   async *continue(ids: readonly number[], options: SamplingOptions, seed: number): AsyncGenerator<number> {
     const random = seededRandom(seed);
     let window = ids.slice(-this.#contextLength);
-    for (let begins = true; ; ) {
+    for (let begins = true; ;) {
       const logits = await this.#ask({ op: 'next', begins, tokens: begins ? window : window.slice(-1) });
       const next = draw(new Float32Array(logits), options, random.uniform());
       yield next;

@@ -63,7 +63,7 @@ export function* requestsOf(
   let pieces: Piece[] = [];
   let free = REQUEST_ELEMENTS;
   for (const [name, elements] of tensors)
-    for (let begin = 0; begin < elements; ) {
+    for (let begin = 0; begin < elements;) {
       const end = Math.min(elements, begin + free);
       pieces.push([name, begin, end]);
       free -= end - begin;

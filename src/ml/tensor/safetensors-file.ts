@@ -24,7 +24,7 @@ export function openSafetensors(file: string): Safetensors {
   const readInto = (bytes: Uint8Array, begin: number): void => {
     // The descriptor's number may belong to another file by now.
     if (isClosed) throw new Error(`${file} was read after it was closed`);
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const got = readSync(descriptor, bytes.subarray(at, at + READ_BYTES), { position: begin + at });
       if (got === 0) throw damaged(file, `it ends at byte ${begin + at}`);
       at += got;

@@ -80,7 +80,7 @@ export function withChangedRows(
   const columns = shape.at(-1)!;
   const step = columns * Math.max(MIN_CHANGED_ROWS, Math.floor(2 ** 16 / columns));
   const readInto = (target: Float32Array, begin: number): void => {
-    for (let at = 0; at < target.length; ) {
+    for (let at = 0; at < target.length;) {
       const offset = (begin + at) % columns;
       const whole = offset === 0 ? Math.min(step, columns * Math.floor((target.length - at) / columns)) : 0;
       const rows = whole > 0 ? target.subarray(at, at + whole) : new Float32Array(columns);

@@ -83,8 +83,7 @@ export interface Evaluation {
 
 /** Local state kept when global parameters arrive: a fraction α of the local ones, or the change since `from`. */
 export type KeptParameters =
-  | { readonly kind: 'share'; readonly share: number }
-  | { readonly kind: 'moved'; readonly from: ParameterArrays };
+  { readonly kind: 'share'; readonly share: number } | { readonly kind: 'moved'; readonly from: ParameterArrays };
 
 /** Everything needed to resume training exactly. */
 export interface TrainerState {

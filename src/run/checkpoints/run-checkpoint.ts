@@ -120,7 +120,7 @@ function intoFiles(all: readonly Slice[], maxElements: number): Slice[][] {
   const files: Slice[][] = [];
   let remaining = 0;
   for (const whole of all) {
-    for (let begin = whole.begin; begin < whole.end; ) {
+    for (let begin = whole.begin; begin < whole.end;) {
       if (remaining === 0) {
         files.push([]);
         remaining = maxElements;

@@ -144,7 +144,7 @@ class OpenPart implements DataIndex {
     const place = this.#offsets.get(hash);
     if (place === undefined) return undefined;
     const bytes = new Uint8Array(place.bytes);
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const { bytesRead } = await this.#file.read(bytes, at, bytes.length - at, place.at + at);
       if (bytesRead === 0) throw new Error('a piece file of the run was truncated');
       at += bytesRead;

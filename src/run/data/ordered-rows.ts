@@ -19,7 +19,7 @@ export function readOrderedRows(file: string, index: ShardIndex, job: Job, reque
   const descriptor = openSync(file, 'r');
   const read: Reader = (atByte, length) => {
     const bytes = new Uint8Array(length);
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       const got = readSync(descriptor, bytes, at, length - at, atByte + at);
       if (got === 0) throw new Error(`${file} was truncated`);
       at += got;

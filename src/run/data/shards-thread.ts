@@ -145,7 +145,7 @@ function writeInParts<T>(file: string, write: (append: Append) => T): T {
     const descriptor = openSync(temporary, 'w', 0o600);
     try {
       const result = write((bytes) => {
-        for (let done = 0; done < bytes.length; ) done += writeSync(descriptor, bytes, done);
+        for (let done = 0; done < bytes.length;) done += writeSync(descriptor, bytes, done);
       });
       fsyncSync(descriptor);
       renamePath(temporary, file);

@@ -90,7 +90,7 @@ export class WindowReader {
     const tokens = new Uint32Array(rows * rowTokens);
     const report = new ReadingReport();
     let cursor = start;
-    for (let filled = 0; filled < tokens.length; ) {
+    for (let filled = 0; filled < tokens.length;) {
       // Do not count a slice of the data again if the previous shuffle window already began it.
       const part = await this.#slices.read(
         cursor,

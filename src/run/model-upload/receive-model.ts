@@ -68,7 +68,7 @@ export async function receiveModel(request: IncomingMessage, { digest }: Declare
       for await (const chunk of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
         hash.update(chunk);
         received += chunk.length;
-        for (let at = 0; at < chunk.length; ) at += (await handle.write(chunk, at)).bytesWritten;
+        for (let at = 0; at < chunk.length;) at += (await handle.write(chunk, at)).bytesWritten;
         freeIfUnshared(chunk);
       }
       await handle.sync();

@@ -124,7 +124,7 @@ export class HubPusher {
 
   async #pushAtIntervals(): Promise<void> {
     const { signal } = this.#stopped;
-    for (let failures = 0; !signal.aborted; ) {
+    for (let failures = 0; !signal.aborted;) {
       try {
         await this.#pushIfDue();
         failures = 0;

@@ -51,7 +51,7 @@ export class Follower {
 
   async #follow(): Promise<void> {
     const { signal } = this.#closing;
-    for (let failures = 0; !signal.aborted; ) {
+    for (let failures = 0; !signal.aborted;) {
       const problem = this.#synced < this.#entries.length ? await this.#sync(undefined) : undefined;
       failures = problem === undefined ? 0 : failures + 1;
       if (problem !== undefined && !this.#hasWarned && !signal.aborted) {

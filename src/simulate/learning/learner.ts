@@ -268,7 +268,7 @@ async function replay(trainer: LocalTrainer, operation: Operation): Promise<void
     return trainer.take(fragment, parameters, own, place);
   }
   const { count, dataLead, assigned } = operation;
-  for (let done = 0; done < count; )
+  for (let done = 0; done < count;)
     if ((await trainer.step(dataLead, false, assigned && { ...assigned, steps: assigned.steps + done })) !== null)
       done++;
 }

@@ -10,8 +10,7 @@ export interface IdleTime {
 
 /** An island's activity since the last update. */
 export type Occupation =
-  | { readonly kind: 'training' | 'idle' | 'failed' }
-  | { readonly kind: 'resting'; readonly reason: string };
+  { readonly kind: 'training' | 'idle' | 'failed' } | { readonly kind: 'resting'; readonly reason: string };
 
 /** Accumulates an island's idle time. Call `passed` before every change of activity. */
 export class TimeSheet {

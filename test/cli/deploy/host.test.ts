@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { hasShellCheck } from '../../../scripts/install/shellcheck.mjs';
 import { hostScript, slurmScript } from '../../../src/cli/deploy/host.ts';
@@ -13,8 +13,8 @@ const invited = { HELIOTROPE_INVITATION: LINK };
 const one = { ...ISLAND, nodes: 1 };
 
 describe('a script for a host', () => {
-  it('passes arbitrary arguments to the script unchanged', () => {
-    fc.assert(
+  it('passes arbitrary arguments to the script unchanged', async () => {
+    await fc.assert(
       fc.property(islands, (island) => {
         const { status, words } = started(['sh', '-c', hostScript({ ...island, nodes: 1 })], invited);
         const expected = [...(island.script === undefined ? [] : [island.script]), ...island.arguments];
@@ -88,8 +88,8 @@ describe('a script for Slurm', () => {
     });
   });
 
-  it('passes arguments to the script unchanged', () => {
-    fc.assert(
+  it('passes arguments to the script unchanged', async () => {
+    await fc.assert(
       fc.property(islands, (island) => {
         const { status, words } = started(['bash', '-c', slurmScript(island)], invited);
         const last = words.slice(words.length - island.arguments.length);

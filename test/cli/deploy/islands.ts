@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { DeployedIsland } from '../../../src/cli/deploy/island.ts';
 
 /** Strings with a special meaning in shells, YAML, Kubernetes, Slurm or torchrun. */

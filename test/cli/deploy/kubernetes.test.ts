@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { Ajv } from 'ajv';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import type { DeployedIsland } from '../../../src/cli/deploy/island.ts';
@@ -72,16 +72,16 @@ function run(manifest: Read, index: number) {
 }
 
 describe.each(KINDS)('a %s', (kind, made) => {
-  it('is valid for any options', () => {
-    fc.assert(
+  it('is valid for any options', async () => {
+    await fc.assert(
       fc.property(islands, places, (island, place) => {
         expect(read(made(island, place)).map(schemaErrors).join('')).toBe('');
       }),
     );
   });
 
-  it('passes arguments to the script unchanged', () => {
-    fc.assert(
+  it('passes arguments to the script unchanged', async () => {
+    await fc.assert(
       fc.property(islands, (island: DeployedIsland) => {
         const { status, words } = run(read(made(island, PLACE)).at(-1)!, 0);
         const last = words.slice(words.length - island.arguments.length);
@@ -129,8 +129,8 @@ it('the user and volume path of the image match the manifest', () => {
   expect(mounts).toContainEqual({ name: 'state', mountPath: /^VOLUME \["(.*)"\]$/m.exec(image)![1] });
 });
 
-it('names remain valid DNS labels with the suffixes that Kubernetes adds for a pod', () => {
-  fc.assert(
+it('names remain valid DNS labels with the suffixes that Kubernetes adds for a pod', async () => {
+  await fc.assert(
     fc.property(names, (name) => {
       expect(`${name}-node-0-999-abcde`).toMatch(/^[a-z][a-z0-9-]{0,61}[a-z0-9]$/);
     }),

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { hostScript, slurmScript } from '../../../src/cli/deploy/host.ts';
 import type { DeployedIsland } from '../../../src/cli/deploy/island.ts';
@@ -25,8 +25,8 @@ describe.each([
       ...environment,
     });
 
-  it('gets the invitation from the environment, and its arguments unchanged', () => {
-    fc.assert(
+  it('gets the invitation from the environment, and its arguments unchanged', async () => {
+    await fc.assert(
       fc.property(words, (given) => {
         fc.pre(pythonIslandReason({ ...BUILT_IN, arguments: given }) === undefined);
         const expected = { status: 0, invitation: 'link', words: [...JOIN, '--device', 'dml', ...given] };

@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { SYSTEM_PYTHON } from '../../../scripts/install/python.mjs';
 import { dayChart } from '../../../src/cli/provide/chart.ts';
@@ -84,7 +84,7 @@ describe('parsing quantities as users type them', () => {
 
 it('any answers give a valid site file that can be simulated', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.record({
         lat: fc.integer({ min: -65, max: 65 }).map(String),
         lon: fc.integer({ min: -180, max: 180 }).map(String),

@@ -13,7 +13,7 @@ async function typed(lines: readonly string[], flags: Flags = { timeZone: 'UTC' 
   const terminal = openTerminal(input, output);
   input.write(lines.map((line) => `${line}\n`).join(''));
   const answers = await askAll(flags, terminal.ask).finally(terminal.close);
-  return { answers, shown: String(output.read()) };
+  return { answers, shown: (await output.end().toArray()).join('') };
 }
 
 describe('the location', () => {

@@ -4,7 +4,7 @@ import { connect, createServer, type Socket } from 'node:net';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { HeartbeatMonitor, heartbeatTimeoutOf } from '../../../src/coordinator/core/membership/heartbeats.ts';
 import { type Hosted, hosted, Puppet } from '../hosted.ts';
@@ -24,8 +24,8 @@ describe('heartbeats', () => {
     expect(gone).toEqual([['silent', 15_250]]);
   });
 
-  it('ignore a coordinator stall of any length', () => {
-    fc.assert(
+  it('ignore a coordinator stall of any length', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1_000, max: 1e9 }), fc.integer({ min: 0, max: 5_000 }), (stallMs, beforeMs) => {
         const heartbeats = new HeartbeatMonitor(15_000);
         for (const island of ['a', 'b']) heartbeats.seen(island, 0);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   emptyMap,
@@ -20,8 +20,8 @@ const key = fc.oneof(fc.constantFrom(...INHERITED), fc.string({ maxLength: 3 }))
 const change = fc.record({ key, value: fc.option(fc.nat()) });
 
 describe('a persistent map', () => {
-  it('behaves like a Map under any inserts and deletes', () => {
-    fc.assert(
+  it('behaves like a Map under any inserts and deletes', async () => {
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 200 }), (changes) => {
         const model = new Map<string, number>();
         let table: PersistentMap<number> = emptyMap;
@@ -56,8 +56,8 @@ describe('a persistent map', () => {
     expect(before).toEqual(copy);
   });
 
-  it('iterates in key order, however it was built', () => {
-    fc.assert(
+  it('iterates in key order, however it was built', async () => {
+    await fc.assert(
       fc.property(fc.uniqueArray(fc.string(), { maxLength: 300 }), (keys) => {
         const sorted = keys.toSorted((a, b) => (a < b ? -1 : 1));
         expect(keysOf(built(keys))).toEqual(sorted);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type NormSample, normBoundFor, withNormSamples } from '../../../src/coordinator/core/faults/norm-limit.ts';
 
@@ -40,10 +40,10 @@ describe('the norm bound', () => {
     expect(out).toEqual(['b']);
   });
 
-  it('stays near the honest norms while fewer than half of the islands are malicious', () => {
+  it('stays near the honest norms while fewer than half of the islands are malicious', async () => {
     const lengths = fc.double({ min: 0.3, max: 3, noNaN: true });
     const lies = fc.double({ min: 0, max: 1e300, noNaN: true });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(lengths, { minLength: 5, maxLength: 400 }),
         fc.array(lies, { maxLength: 100 }),

@@ -1,10 +1,10 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Queue } from '../../../src/coordinator/server/effect-executor.ts';
 
 describe('a queue', () => {
-  it('returns items in order, however adds and takes alternate', () => {
-    fc.assert(
+  it('returns items in order, however adds and takes alternate', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.oneof(fc.array(fc.nat()), fc.constant('take' as const))), (actions) => {
         const queue = new Queue<number>();
         const model: number[] = [];

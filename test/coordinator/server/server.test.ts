@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { islandStatusOf } from '../../../src/coordinator/api/island-status.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
@@ -385,7 +385,7 @@ describe('network input', () => {
     const json = fc.json().map((text) => Buffer.from(text));
     const anything = fc.oneof(mutated, fc.uint8Array({ maxLength: 5_000 }), json);
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(anything, { minLength: 1, maxLength: 6 }),
         fc.boolean(),
         fc.boolean(),

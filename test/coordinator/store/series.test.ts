@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import {
@@ -40,8 +40,8 @@ describe('downsampled values', () => {
     },
   );
 
-  it('keep their count, minimum, maximum and sum at every resolution, also across a crash', () => {
-    fc.assert(
+  it('keep their count, minimum, maximum and sum at every resolution, also across a crash', async () => {
+    await fc.assert(
       fc.property(values, fc.nat(59), (all, killedAfter) => {
         const stored = new Map<string, Bucket>();
         const store = (downsampler: Downsampler): void => {

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { accountInterval, GRID_ONLY } from '../../../bench/energy/account-interval.ts';
 import {
@@ -128,8 +128,8 @@ const steps = fc.array(
 );
 const share = fc.double({ min: 0, max: 1, noNaN: true });
 
-test('totals equal the meter, both accounts balance, and stored carbon is conserved', () => {
-  fc.assert(
+test('totals equal the meter, both accounts balance, and stored carbon is conserved', async () => {
+  await fc.assert(
     fc.property(share, share, fc.constantFrom(0, 500, Infinity), steps, (start, reserve, exportLimitW, all) => {
       const home = { ...HOME, battery: batteryOf(6400, 5000, 4000, 0.9), reserveWh: 6400 * reserve, exportLimitW };
       const startWh = 6400 * start;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { computeWh, type HomeFlows, type HomeStep } from '../../../src/energy/home/balance.ts';
 import { balance, batteryOf, type Home, importWh, NO_BATTERY } from '../../../src/energy/home/index.ts';
@@ -148,9 +148,9 @@ const step = fc.record({
   gridConnected: fc.boolean(),
 });
 
-test('energy is conserved in any home and step', () => {
+test('energy is conserved in any home and step', async () => {
   const worst = { residual: 0 };
-  fc.assert(
+  await fc.assert(
     fc.property(
       battery,
       share,

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { batteryOf, type Home } from '../../../src/energy/home/index.ts';
 import { type Decision, decide } from '../../../src/energy/policy/decide.ts';
@@ -244,8 +244,8 @@ describe('mode sun-and-battery', () => {
     expect(home.for(30 * MINUTE, at(29)).powerW).toBe(0);
   });
 
-  it('never uses the reserve, whatever the thresholds', () => {
-    fc.assert(
+  it('never uses the reserve, whatever the thresholds', async () => {
+    await fc.assert(
       fc.property(fc.nat(100), fc.integer({ min: 1, max: 100 }), fc.nat(99), (reservePercent, start, stop) => {
         fc.pre(stop < start);
         const home = new Controller({
@@ -487,7 +487,7 @@ describe('with carbon and price limits', () => {
   });
 });
 
-it('returns a consistent decision for any input', () => {
+it('returns a consistent decision for any input', async () => {
   const watt = fc.option(fc.oneof(fc.double({ min: -20_000, max: 20_000, noNaN: true }), fc.constant(0)), {
     nil: undefined,
   });
@@ -531,7 +531,7 @@ it('returns a consistent decision for any input', () => {
     minOnMinutes: fc.constantFrom(0, 10),
     minOffMinutes: fc.constantFrom(0, 20),
   }) as fc.Arbitrary<Partial<Policy>>;
-  fc.assert(
+  await fc.assert(
     fc.property(
       policy,
       fc.array(fc.tuple(site, fc.nat(20 * MINUTE)), { minLength: 1, maxLength: 30 }),

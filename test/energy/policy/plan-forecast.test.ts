@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { batteryOf, NO_BATTERY } from '../../../src/energy/home/index.ts';
 import { decide } from '../../../src/energy/policy/decide.ts';
@@ -82,7 +82,7 @@ describe('the forecast that a site sends to a run', () => {
     expect(shareOf(siteOf(), {}, policy, NOW).gridW.slice(0, 3)).toEqual([0, 0, 250]);
   });
 
-  it('is a valid message for any site, policy and forecast', () => {
+  it('is a valid message for any site, policy and forecast', async () => {
     const value = fc.oneof(fc.double({ min: 0, max: 20_000, noNaN: true }), fc.constantFrom(Number.NaN, 1e9));
     const home = {
       battery: batteryOf(5_000, 5_000, 5_000, 0.9),
@@ -117,7 +117,7 @@ describe('the forecast that a site sends to a run', () => {
           expect(sunW + share.gridW[hour]!).toBeLessThanOrEqual(250 + 1e-9);
       },
     );
-    fc.assert(property, { numRuns: 200 });
+    await fc.assert(property, { numRuns: 200 });
   });
 });
 

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type BatteryPlan, planBattery } from '../../../bench/energy/solvers/battery.ts';
 import type { LpSolver } from '../../../bench/energy/solvers/lp-solver.ts';
@@ -79,7 +79,7 @@ describe("a home's plan", () => {
     });
   });
 
-  it('is never worse than rule-based dispatch of the same work, and respects every limit', () => {
+  it('is never worse than rule-based dispatch of the same work, and respects every limit', async () => {
     const watts = fc.integer({ min: 0, max: 3_000 });
     const length = 12;
     const perStep = (value: fc.Arbitrary<number>) => fc.array(value, { minLength: length, maxLength: length });
@@ -133,6 +133,6 @@ describe("a home's plan", () => {
         expect(held).toBeGreaterThan(endStoredWh - 1e-3);
       },
     );
-    fc.assert(property, { numRuns: 60 });
+    await fc.assert(property, { numRuns: 60 });
   });
 });

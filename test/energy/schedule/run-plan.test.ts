@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
@@ -163,7 +163,7 @@ describe('a run’s schedule', () => {
     expect(gridOf(plan)).toEqual([[], [200, 0, 0, 0]]);
   });
 
-  it('is consistent for any island reports', () => {
+  it('is consistent for any island reports', async () => {
     const hours = fc.integer({ min: 1, max: 8 });
     const island = hours.chain((length) => {
       const perHour = <T>(value: fc.Arbitrary<T>) => fc.array(value, { minLength: length, maxLength: length });
@@ -214,6 +214,6 @@ describe('a run’s schedule', () => {
         }
       },
     );
-    fc.assert(property, { numRuns: 400 });
+    await fc.assert(property, { numRuns: 400 });
   });
 });

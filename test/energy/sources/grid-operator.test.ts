@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { windowsOf } from '../../../deprecated/energy-helpers.ts';
 import { type GridOperatorConfig, gridOperatorSchema } from '../../../src/energy/site/grid-operator-schema.ts';
@@ -279,7 +279,7 @@ describe('grid operator errors', () => {
     expect(await asked([adrEvent()])).toHaveLength(1);
   });
 
-  it('any event yields valid powers and times', () => {
+  it('any event yields valid powers and times', async () => {
     const any = fc.record({
       id: fc.string({ maxLength: 20 }),
       createdDateTime: fc.option(fc.oneof(fc.string(), fc.constant('2026-03-10T12:00:00Z'))),
@@ -305,7 +305,7 @@ describe('grid operator errors', () => {
         { maxLength: 4 },
       ),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(any, fc.double({ min: 0, max: 1, noNaN: true }), (claimed, share) => {
         for (const { startMs, endMs, wish } of windowsOf(eventSchema.parse(claimed), share, () => {})) {
           expect(Number.isFinite(startMs)).toBe(true);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   CELL_MODELS,
@@ -171,8 +171,8 @@ const weather: fc.Arbitrary<Weather> = fc.oneof(
 );
 
 describe('for every place, system, moment and weather', () => {
-  it('power is a number, never negative, never above the inverter, never more than DC', () => {
-    fc.assert(
+  it('power is a number, never negative, never above the inverter, never more than DC', async () => {
+    await fc.assert(
       fc.property(place, system, moment, weather, (place, system, atMs, weather) => {
         const { dcW, acW, clippedW, poaWPerM2 } = pvPower(place, system, atMs, weather);
         for (const each of [dcW, acW, clippedW, ...poaWPerM2]) {
@@ -187,8 +187,8 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('night is 0', () => {
-    fc.assert(
+  it('night is 0', async () => {
+    await fc.assert(
       fc.property(place, system, moment, weather, (place, system, atMs, weather) => {
         fc.pre(sunPosition(place, atMs).apparentZenithDeg > 96);
         expect(pvPower(place, system, atMs, weather)).toMatchObject({ dcW: 0, acW: 0, clippedW: 0 });
@@ -197,8 +197,8 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('a horizontal panel receives the global irradiance', () => {
-    fc.assert(
+  it('a horizontal panel receives the global irradiance', async () => {
+    await fc.assert(
       fc.property(place, moment, irradiance, (place, atMs, ghiWPerM2) => {
         fc.pre(sunPosition(place, atMs).apparentZenithDeg < 89);
         const flat: SolarSystem = {
@@ -212,8 +212,8 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('more panels never lower the power, and an obstruction never raises it', () => {
-    fc.assert(
+  it('more panels never lower the power, and an obstruction never raises it', async () => {
+    await fc.assert(
       fc.property(place, array, moment, weather, (place, array, atMs, weather) => {
         const power = (each: typeof array) => pvPower(place, { arrays: [each], inverterW: 5000 }, atMs, weather);
         const { horizonDeg: _, ...open } = array;
@@ -224,8 +224,8 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('the sun is up between its rise and its set', () => {
-    fc.assert(
+  it('the sun is up between its rise and its set', async () => {
+    await fc.assert(
       fc.property(place, moment, (place, atMs) => {
         const { riseMs, noonMs, setMs } = sunTimes(place, atMs);
         fc.pre(riseMs !== null && setMs !== null && setMs! - riseMs! > 120_000);

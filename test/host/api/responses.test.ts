@@ -1,6 +1,6 @@
 import { symlinkSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Curve, Events, EventView, Timeline } from '../../../src/api-schemas/history.ts';
 import type { IslandView } from '../../../src/api-schemas/islands.ts';
@@ -126,7 +126,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
     const { read } = await shown();
     const all = await read<Events>('/events?most=500');
     const paged: EventView[] = [];
-    for (let before: number | null = 1e11; before !== null; ) {
+    for (let before: number | null = 1e11; before !== null;) {
       const page: Events = await read<Events>(`/events?most=3&before=${before}`);
       paged.push(...page.events);
       before = page.fromS;
@@ -212,31 +212,23 @@ describe('the API', () => {
         .map((x) => JSON.stringify(x)),
     );
     await fc.assert(
-      fc.asyncProperty(
-        fc.constantFrom(...ROUTES),
-        query,
-        odd,
-        known,
-        json,
-        async (route, asked, part, isKnown, body) => {
-          if (route.path === '/v1/events') return;
-          const fill = isKnown ? { run: 'sun', island: 'attic', checkpoint: 'final', format: 'hf' } : {};
-          const at = route.path.replace(/\{(\w+)\}/g, (_, name) =>
-            encodeURIComponent(((fill as Record<string, string>)[name] ?? part).toWellFormed()),
-          );
-          // `..` can turn the URL into that of a dashboard page.
-          if (!new URL(at, 'http://host').pathname.startsWith('/v1/')) return;
-          const search = new URLSearchParams(
-            asked.map(([name, value]): [string, string] => [name, value.toWellFormed()]),
-          );
-          const init =
-            route.method === 'get' ? {} : { ...post(body.toWellFormed()), method: route.method.toUpperCase() };
-          const answer = await ask(`${at}?${search}`, init);
-          const text = await answer.text();
-          expect(answer.status, `${route.method} ${at}?${search}: ${text}`).toBeLessThan(500);
-          if (answer.status >= 400) expect(JSON.parse(text)).toMatchObject({ status: answer.status });
-        },
-      ),
+      fc.property(fc.constantFrom(...ROUTES), query, odd, known, json, async (route, asked, part, isKnown, body) => {
+        if (route.path === '/v1/events') return;
+        const fill = isKnown ? { run: 'sun', island: 'attic', checkpoint: 'final', format: 'hf' } : {};
+        const at = route.path.replace(/\{(\w+)\}/g, (_, name) =>
+          encodeURIComponent(((fill as Record<string, string>)[name] ?? part).toWellFormed()),
+        );
+        // `..` can turn the URL into that of a dashboard page.
+        if (!new URL(at, 'http://host').pathname.startsWith('/v1/')) return;
+        const search = new URLSearchParams(
+          asked.map(([name, value]): [string, string] => [name, value.toWellFormed()]),
+        );
+        const init = route.method === 'get' ? {} : { ...post(body.toWellFormed()), method: route.method.toUpperCase() };
+        const answer = await ask(`${at}?${search}`, init);
+        const text = await answer.text();
+        expect(answer.status, `${route.method} ${at}?${search}: ${text}`).toBeLessThan(500);
+        if (answer.status >= 400) expect(JSON.parse(text)).toMatchObject({ status: answer.status });
+      }),
       { numRuns: cases(300) },
     );
     expect(faults).toEqual([]);

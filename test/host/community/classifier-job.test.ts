@@ -1,7 +1,7 @@
 /** A tenant's pretrained classifier, from its upload to its download. The provider's island and the checks are real. */
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { extract } from 'tar';
+import { extractSync } from 'tar';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { TenantAccount } from '../../../src/api-schemas/community.ts';
 import type { Prediction, TablePrediction } from '../../../src/api-schemas/inference.ts';
@@ -134,7 +134,7 @@ describe.skipIf(PYTHON === undefined)('a classifier on a community server', () =
     const archive = await alice.fetch('GET', `${at}/checkpoints/final/hf`);
     writeFileSync(path.join(out, 'model.tar'), Buffer.from(await archive.arrayBuffer()));
     mkdirSync(path.join(out, 'model'));
-    extract({ file: path.join(out, 'model.tar'), cwd: path.join(out, 'model'), strip: 1, sync: true });
+    extractSync({ file: path.join(out, 'model.tar'), cwd: path.join(out, 'model'), strip: 1 });
     const [scores] = pipelineScores('text', path.join(out, 'model'), [text]);
     for (const each of probabilities) expect(each.probability).toBeCloseTo(scores![each.class]!, 4);
     expect(readFileSync(path.join(out, 'model/README.md'), 'utf8')).not.toContain('text-generation');

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { serve } from '@hono/node-server';
-import { extract } from 'tar';
+import { extractSync } from 'tar';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import {
   inferenceSchema,
@@ -245,7 +245,7 @@ it('downloads the final model in each format, as `export` writes it', async () =
   }
   expect((await bytesOf('gguf')).toString('latin1', 0, 4)).toBe('GGUF');
   writeFileSync(path.join(out, 'adapter.tar'), await bytesOf('peft'));
-  extract({ file: path.join(out, 'adapter.tar'), cwd: out, sync: true });
+  extractSync({ file: path.join(out, 'adapter.tar'), cwd: out });
   expect(readdirSync(path.join(out, 'chat-final-adapter'))).toEqual([
     'adapter_config.json',
     'adapter_model.safetensors',

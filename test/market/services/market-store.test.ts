@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Database } from '../../../src/coordinator/store/database.ts';
 import { fundsOf } from '../../../src/market/core/ledger/accounts.ts';
@@ -94,7 +94,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
   it('keeps every acknowledged command and no partial one, at any crash point', async () => {
     const death = fc.record({ queries: fc.nat(60), isAnswerLost: fc.boolean() });
     await fc.assert(
-      fc.asyncProperty(moves(120), fc.array(death, { minLength: 1, maxLength: 5 }), async (history, deaths) => {
+      fc.property(moves(120), fc.array(death, { minLength: 1, maxLength: 5 }), async (history, deaths) => {
         const place = newPlace();
         const world = new World();
         for (const [life, { queries, isAnswerLost }] of [...deaths, { queries: 1e9, isAnswerLost: false }].entries()) {

@@ -1,7 +1,7 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { decodeSafetensors, encodeSafetensors, type StoredTensor } from '../../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors, writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
@@ -40,8 +40,8 @@ function whole(stored: ReadonlyMap<string, StoredTensor>, metadata: Record<strin
 }
 
 describe('a streamed safetensors file', () => {
-  it('matches the reference encoder as a file, as an array and in any byte range', () => {
-    fc.assert(
+  it('matches the reference encoder as a file, as an array and in any byte range', async () => {
+    await fc.assert(
       fc.property(tensors, fc.nat(), fc.nat(), (stored, a, b) => {
         const expected = whole(stored, { of: 'a test' });
         writeSafetensors(file, sources(stored), { of: 'a test' });
@@ -56,8 +56,8 @@ describe('a streamed safetensors file', () => {
     );
   });
 
-  it('gives the same values when read whole, by tensor or by range', () => {
-    fc.assert(
+  it('gives the same values when read whole, by tensor or by range', async () => {
+    await fc.assert(
       fc.property(tensors, fc.nat(), fc.nat(), (stored, a, b) => {
         writeSafetensors(file, sources(stored));
         const opened = openSafetensors(file);

@@ -1,7 +1,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
@@ -25,8 +25,8 @@ const tensors = fc
   );
 
 describe('safetensors', () => {
-  it('round-trips', () => {
-    fc.assert(
+  it('round-trips', async () => {
+    await fc.assert(
       fc.property(tensors, (written) => {
         const file = encodeSafetensors(written);
         expect(decodeSafetensors(file, 'f').tensors).toEqual(written);
@@ -70,8 +70,8 @@ describe('safetensors', () => {
     }
   });
 
-  it('throws only HELIO-3001 on arbitrary bytes', () => {
-    fc.assert(
+  it('throws only HELIO-3001 on arbitrary bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         try {
           decodeSafetensors(bytes, 'f');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { bfloat16ToFloat32 } from '../../../src/ml/tensor/half.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
@@ -6,7 +6,7 @@ import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts'
 import { inMemory, inStoredPrecision } from '../../../src/ml/tensor/tensor-source.ts';
 import { inHalf, withChangedRows } from '../../../src/ml/tensor/tensor-views.ts';
 
-it('a chain of changed rows gives the same values in any range, and leaves its source alone', () => {
+it('a chain of changed rows gives the same values in any range, and leaves its source alone', async () => {
   const [rows, columns] = [150, 1_100];
   const stored = Float32Array.from({ length: rows * columns }, (_, i) => i % columns);
   const addRowIndex = (values: Float32Array, first: number): void =>
@@ -16,7 +16,7 @@ it('a chain of changed rows gives the same values in any range, and leaves its s
     fc.nat(stored.length),
     fc.nat(rows).map((row) => row * columns),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(place, fc.oneof(fc.nat(2 * columns), place), (begin, length) => {
       const values = twice.read(begin, Math.min(stored.length, begin + length));
       return values.every((value, i) => value === ((begin + i) % columns) + 2_000 * Math.floor((begin + i) / columns));

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
@@ -97,7 +97,7 @@ describe('the tensors of a run’s checkpoint', () => {
     const settings = settingsOf(strategy);
     const saved = trained(FRAGMENTS, settings);
     await fc.assert(
-      fc.asyncProperty(fc.integer({ min: 1, max: 200 }), async (elements) => {
+      fc.property(fc.integer({ min: 1, max: 200 }), async (elements) => {
         const named = await saveCheckpoint(blobs, faceOf(saved), 4 * elements);
         for (const hash of Object.values(named)) {
           const { tensors } = decodeSafetensors(await blobs.get(hash), hash);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
@@ -123,8 +123,8 @@ const name = fc.array(segment, { minLength: 1, maxLength: 6 }).map((parts) => pa
 const shape = fc.array(fc.integer({ min: 1, max: 5 }), { maxLength: 5 });
 const models = fc.uniqueArray(fc.tuple(name, shape), { selector: ([each]) => each, minLength: 1, maxLength: 24 });
 
-it('round-trips any valid tensors through the manifest, for any fragmentation', () => {
-  fc.assert(
+it('round-trips any valid tensors through the manifest, for any fragmentation', async () => {
+  await fc.assert(
     fc.property(models, fc.nat(), (model, seed) => {
       let next = seed;
       const arrays = new Map(

@@ -64,7 +64,7 @@
     </div>
   </figcaption>
   {#if tools !== undefined}<div class="controls">{@render tools()}</div>{/if}
-  <div class:beside={beside !== undefined}>
+  <div class={{ beside: beside !== undefined }}>
     <div role="img" aria-label={description}>{@render children()}</div>
     {@render beside?.()}
   </div>

@@ -126,7 +126,7 @@ export const patchJson = async <T>(path: string, body: object): Promise<T> =>
 /** Sends a POST request and yields each line of JSON as it arrives. Only `signal` limits the time. @throws ApiError */
 export async function* postLines<T>(path: string, body: object, signal: AbortSignal): AsyncGenerator<T> {
   const reader = (await post(path, body, { signal })).body!.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = '', isDone = false; !isDone; ) {
+  for (let rest = '', isDone = false; !isDone;) {
     const { value = '\n', done } = await reader.read().catch(() => Promise.reject(noResponse()));
     const lines = (rest + value).split('\n');
     [rest, isDone] = [lines.pop()!, done];

@@ -17,7 +17,7 @@
 <fieldset>
   <legend class="hidden-text">{label}</legend>
   {#each options as option (option.value)}
-    <label title={option.missing} class:missing={option.missing !== undefined}>
+    <label title={option.missing} class={{ missing: option.missing !== undefined }}>
       <input
         type="radio"
         name={group}

@@ -58,7 +58,7 @@
     {#if problem !== undefined}<ErrorAlert {problem} />{/if}
     <div class="actions">
       <button type="button" class="button" onclick={() => dialog?.close()}>{dismiss}</button>
-      <button class="button" class:danger class:primary={!danger} disabled={busy}><Icon name={icon} />{name}</button>
+      <button class={['button', { danger, primary: !danger }]} disabled={busy}><Icon name={icon} />{name}</button>
     </div>
   </form>
 </dialog>

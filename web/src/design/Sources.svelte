@@ -21,7 +21,7 @@
 </script>
 
 {#if total > 0}
-  <div class="bar" class:small role={small ? 'img' : undefined} aria-label={small ? parts.map(([key, , name]) => `${name} ${watthours(wh[key])}`).join(', ') : undefined}>
+  <div class={['bar', { small }]} role={small ? 'img' : undefined} aria-label={small ? parts.map(([key, , name]) => `${name} ${watthours(wh[key])}`).join(', ') : undefined}>
     {#each parts as [key, look] (key)}<i class={look} style:flex-grow={wh[key] / total}></i>{/each}
   </div>
   {#if !small}

@@ -36,7 +36,7 @@
   </div>
   <div class="modes" role="group" aria-labelledby="mode-title">
     {#each modes as each (each[0])}
-      <button type="button" aria-pressed={each[0] === overview.mode} class:unavailable={overview.modeObstacles[each[0]] !== null} onclick={() => choose(each)}>
+      <button type="button" aria-pressed={each[0] === overview.mode} class={{ unavailable: overview.modeObstacles[each[0]] !== null }} onclick={() => choose(each)}>
         {each[1]}
       </button>
     {/each}
@@ -45,8 +45,7 @@
   <div class="actions">
     <button
       type="button"
-      class="button"
-      class:primary={overview.isPaused}
+      class={['button', { primary: overview.isPaused }]}
       onclick={async () => (overview.isPaused ? (problem = await home.send('resume')) : pause(null))}
     >
       <Icon name={overview.isPaused ? 'play' : 'pause'} />{overview.isPaused ? 'Resume' : 'Pause'}

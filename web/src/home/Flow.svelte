@@ -57,15 +57,15 @@
     <h2 id="flow-title">Power now</h2>
     <span class="muted small">{flow === null ? 'Reading the meters…' : nodes.some(({ isEstimated }) => isEstimated) ? '≈ estimated, not measured' : 'measured'}</span>
   </div>
-  <svg viewBox="0 8 360 346" role="img" aria-label={description} class:moving={isMoving}>
+  <svg viewBox="0 8 360 346" role="img" aria-label={description} class={{ moving: isMoving }}>
     {#each nodes as { key, path } (key)}<path class="track" d={path} />{/each}
     {#each nodes as { key, x, y, look, powerW, name, value, isKnown, path, width } (key)}
-      {@const labelY = y === TOP ? y - RADIUS - 34 : y + RADIUS + 21}
-      <g style:color="var(--{look})" class:active={powerW !== 0} data-flow={key}>
-        {#if powerW !== 0}<path class="dots" class:reversed={powerW < 0} d={path} stroke-width={width} />
+      {const labelY = $derived(y === TOP ? y - RADIUS - 34 : y + RADIUS + 21)}
+      <g style:color="var(--{look})" class={{ active: powerW !== 0 }} data-flow={key}>
+        {#if powerW !== 0}<path class={['dots', { reversed: powerW < 0 }]} d={path} stroke-width={width} />
           <path class="arrow" d="M-6 -4h12l-6 8z" transform="translate({x} {y === TOP ? y + RADIUS + 8 : y - RADIUS - 8}) rotate({powerW < 0 ? 180 : 0})" />
         {/if}
-        <circle class="disc" class:gauge={key === 'battery' && charge !== null} cx={x} cy={y} r={RADIUS} />
+        <circle class={['disc', { gauge: key === 'battery' && charge !== null }]} cx={x} cy={y} r={RADIUS} />
         {#if key === 'battery' && charge !== null}
           <circle class="charge" cx={x} cy={y} r={RADIUS} pathLength="100" stroke-dasharray="{charge} 100" transform="rotate(-90 {x} {y})" />
           <path class="icon" d={ICONS.battery} transform="translate({x - 10} {y - 19}) scale(1.25)" />

@@ -44,7 +44,7 @@
         <strong>No training expected:</strong> {forecast.whyNot}.
       {/if}
     </p>
-    <div class="chart" class:flat={peakW === 0} role="img" aria-label="Solar power peaks at {power(peakW)}. Training: {times || 'none'}.">
+    <div class={['chart', { flat: peakW === 0 }]} role="img" aria-label="Solar power peaks at {power(peakW)}. Training: {times || 'none'}.">
       {#if peakW > 0}<svg viewBox="0 0 48 100" preserveAspectRatio="none"><path d={area} /></svg>{/if}
       <div class="lane">
         {#each windows as [from, to] (from)}<i style:left="{from / 0.48}%" style:width="{(to - from) / 0.48}%"></i>{/each}

@@ -23,7 +23,7 @@
   </div>
 </div>
 {#each overview.warnings as detail, i (i)}<Refusal problem={{ detail }} />{/each}
-<div class="cards" class:stale={isStale}>
+<div class={['cards', { stale: isStale }]}>
   <Flow flow={overview.flow} hasBattery={overview.hasBattery} isMoving={!isStale} />
   <div class="side">
     <Controls {overview} />
@@ -31,7 +31,7 @@
   </div>
   <Forecast {overview} />
   <Totals {overview} />
-  <div class="side" class:wide={overview.account === null}><History {overview} /></div>
+  <div class={['side', { wide: overview.account === null }]}><History {overview} /></div>
   {#if overview.account !== null}<Balance account={overview.account} {overview} />{/if}
 </div>
 

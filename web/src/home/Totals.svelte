@@ -38,7 +38,7 @@
         <tr>
           <th scope="row">{name}</th>
           {#each [today, month] as period, i (i)}
-            {@const [value, note] = cellOf(period)}
+            {const [value, note] = $derived(cellOf(period))}
             <td><span class="value" data-figure="{name} {i === 0 ? 'today' : 'this month'}">{value}</span><span class="muted small">{note}</span></td>
           {/each}
         </tr>

@@ -36,7 +36,7 @@
 
 <section class="card" aria-labelledby="work-title">
   {#if isActive || (overview.isIslandRunning && joined === null)}
-    {@const isMarket = joined?.kind === 'market'}
+    {const isMarket = $derived(joined?.kind === 'market')}
     <div class="spread">
       <h2 id="work-title">{isMarket ? 'Community' : 'Run'}</h2>
       {#if joined?.state === 'leaving'}

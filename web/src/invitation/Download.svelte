@@ -29,7 +29,7 @@
 </script>
 
 <div>
-  <a class="button" class:primary={isPrimary} {href} onclick={download}><Icon name="download" />Download for {platformText(archive)}</a>
+  <a class={['button', { primary: isPrimary }]} {href} onclick={download}><Icon name="download" />Download for {platformText(archive)}</a>
   {#if refusal !== undefined}<p role="alert">{refusal}</p>{/if}
   <p class="small muted">Version {archive.version} · {bytes(archive.bytes)}<br />SHA-256 checksum: <code>{archive.sha256}</code></p>
 </div>

@@ -46,9 +46,9 @@
   {#await load()}
     <h1>Loading your invitation…</h1>
   {:then [community, invitation, archives, platform]}
-    {@const own = platform && archiveFor(archives, platform)}
-    {@const others = archives.filter((each) => each !== own)}
-    {@const system = chosen ?? platform?.system}
+    {const own = $derived(platform && archiveFor(archives, platform))}
+    {const others = $derived(archives.filter((each) => each !== own))}
+    {const system = $derived(chosen ?? platform?.system)}
     <div>
       <h1>Put your computer’s spare power to work</h1>
       <p class="lead">

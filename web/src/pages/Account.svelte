@@ -38,7 +38,7 @@
 
 {#if account.problem !== undefined}<ErrorAlert main={account.data === undefined} problem={account.problem} />{/if}
 {#if account.data !== undefined}
-  {@const operator = session.data?.community?.operator}
+  {const operator = $derived(session.data?.community?.operator)}
   <Headline text="Signed in as {account.data.displayName}." />
   {#if account.data.isSuspended}<p role="alert"><b>The operator has suspended this account.</b></p>{/if}
   <Figures figures={figuresOf(account.data)} />

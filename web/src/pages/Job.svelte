@@ -62,7 +62,7 @@
 
 {#if resource.problem !== undefined}<ErrorAlert main={job === undefined} problem={resource.problem} />{/if}
 {#if job !== undefined}
-  {@const reason = reasonOf(job)}
+  {const reason = $derived(reasonOf(job))}
   <div class="head">
     <div class="line">
       <time class="muted small" title={utcOf(job.createdAtS)}>submitted {dateOf(job.createdAtS)}</time>

@@ -141,7 +141,7 @@
       <h2>Availability over the next 24 hours</h2>
       <ol class="hours" aria-label="Available {words.island}s per hour">
         {#each hours as hour (hour.fromS)}
-          {@const label = `${clockOf(hour.fromS)}: ${islands(hour.islands)} available, from ${price(hour.cheapestMicro)} credits per hour`}
+          {const label = $derived(`${clockOf(hour.fromS)}: ${islands(hour.islands)} available, from ${price(hour.cheapestMicro)} credits per hour`)}
           <li title={label}>
             <span class="hidden-text">{label}</span>
             {#if hour.islands > 0}<div class="bar" style:height="{(100 * hour.islands) / maxIslands}%"></div>{/if}

@@ -52,7 +52,7 @@
 
 {#if form.stored.data === undefined}
   {#if form.stored.problem !== undefined}
-    {@const { problem } = form.stored}
+    {const problem = $derived(form.stored.problem)}
     <ErrorAlert main problem={problem.status === 409 ? { ...problem, title: problem.detail } : problem} />
   {/if}
 {:else}

@@ -105,7 +105,7 @@
   </div>
   <Figures {figures} />
   {#if drawn.x.length > 1}
-    {@const unit = trials.map((trial) => runStepUnit({ progress: { ...jobProgressOf(trial), tokens: trial.tokens }, runStep: trial.step, steps: trial.steps })).find(Boolean) ?? ''}
+    {const unit = $derived(trials.map((trial) => runStepUnit({ progress: { ...jobProgressOf(trial), tokens: trial.tokens }, runStep: trial.step, steps: trial.steps })).find(Boolean) ?? '')}
     <Chart
       title="Validation loss vs. steps{unit}"
       description={sentence}
@@ -131,8 +131,8 @@
         </thead>
         <tbody>
           {#each trials as trial (trial.id)}
-            {@const { steps, totalSteps } = jobProgressOf(trial)}
-            <tr class:best={trial === best}>
+            {const { steps, totalSteps } = $derived(jobProgressOf(trial))}
+            <tr class={{ best: trial === best }}>
               <th scope="row"><a href="/jobs/{encodeURIComponent(trial.id)}">{trial.name}</a></th>
               <td class="number">{trial.validationLoss == null ? '–' : lossFigure(trial.validationLoss, 4)}</td>
               {#each keys as key (key)}<td class="number">{shown(trial.values[key])}</td>{/each}

@@ -123,7 +123,7 @@ def has_fast_bfloat16(device: torch.device) -> bool:
             # Apple GPUs and these CPUs accept bfloat16, but the gain depends on the generation.
             try:
                 return _product_s(device, torch.float32) > _MIN_SPEEDUP * _product_s(device, torch.bfloat16)
-            except (RuntimeError, TypeError):
+            except RuntimeError, TypeError:
                 # macOS 13 has no bfloat16.
                 return False
 

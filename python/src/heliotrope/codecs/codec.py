@@ -8,16 +8,16 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
 
 from heliotrope.errors import HelioError
 
-FloatArray: TypeAlias = npt.NDArray[np.float32]
-Bytes: TypeAlias = npt.NDArray[np.uint8]
-Buffer: TypeAlias = bytes | bytearray | memoryview
+FloatArray = npt.NDArray[np.float32]
+Bytes = npt.NDArray[np.uint8]
+Buffer = bytes | bytearray | memoryview
 
 # Number of values that share one quantization scale.
 BLOCK: Final = 256

@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
@@ -20,7 +20,7 @@ from heliotrope.codecs.codec import CHUNK, Buffer, Bytes, Codec, FloatArray, Upd
 from heliotrope.codecs.numbers import NumberReader, NumberWriter
 from heliotrope.protocol.manifest import Tensor
 
-_Doubles: TypeAlias = npt.NDArray[np.float64]
+type _Doubles = npt.NDArray[np.float64]
 
 # Fraction of the captured energy (sum of squared singular values) that must be sent.
 _ENERGY: Final = 0.99

@@ -64,7 +64,7 @@ def send_description(route: Route, invitation: str | None, file: Path | None) ->
     """
     try:
         status, content = _request("POST", route, invitation, file)
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return Answer("unreachable")
     if status == 409:
         return Answer("busy")
@@ -77,7 +77,7 @@ def send_description(route: Route, invitation: str | None, file: Path | None) ->
             weights = HostWeights(body.get("weights") is True, config if isinstance(config, str) else None)
             missing = tuple(map(str, body.get("missing", ())))
             return Answer(body["state"], weights, missing, body.get("secure") is True)
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         pass
     if file is None:
         return Answer("unsupported")

@@ -191,7 +191,7 @@ class ExchangeProcess:
                     self._forward(command)
                 else:
                     self._commands.put(command)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             pass
         except Exception as error:
             what = f"The training process cannot receive from the exchange process: {error!r}."

@@ -7,7 +7,7 @@ import random
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from heliotrope.connection import CoordinatorConnection
 from heliotrope.connection.slice_client import Location, RequestFailure, locate
@@ -15,8 +15,6 @@ from heliotrope.errors import HelioError
 from heliotrope.island.owners import Owners
 from heliotrope.island.partition import Slice
 from heliotrope.island.slice_owner import connections_per_rank
-
-T = TypeVar("T")
 
 # Waits before each further attempt at a slice. After the last, the island reconnects.
 _RETRY_WAITS_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
@@ -120,7 +118,7 @@ class SliceRequests:
                 self._busy_s += time.monotonic() - self._since_s
 
 
-async def all_of(work: Iterable[Coroutine[Any, Any, T] | asyncio.Future[T]]) -> list[T]:
+async def all_of[T](work: Iterable[Coroutine[Any, Any, T] | asyncio.Future[T]]) -> list[T]:
     """Like `asyncio.gather`, but the first error cancels the rest."""
     tasks = [asyncio.ensure_future(each) for each in work]
     try:

@@ -466,7 +466,7 @@ def _place_after(state: IslandState, content: Global) -> int:
     return max([content.run_step, *reloaded])
 
 
-def _placed(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:
+def _placed(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:  # noqa: UP047 (T is a released name)
     """A new island receives fragments in order. A reconnecting island can receive any subset."""
     if at > len(items):
         raise malformed(f"sent fragment {at} out of order")

@@ -160,5 +160,5 @@ class TrainerPort:
     def _send(self, order: Command) -> None:
         try:
             self._connection.send(order)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             raise TrainerLeftError("its training process ended") from None

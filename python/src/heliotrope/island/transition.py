@@ -33,7 +33,7 @@ class Transition:
         return self.state.outer
 
 
-def with_item(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:
+def with_item(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:  # noqa: UP047 (T is a released name)
     return (*items[:at], item, *items[at + 1 :])
 
 

@@ -151,7 +151,7 @@ def _table_in(suffix: str, content: bytes) -> Sequence[tuple[str, Sequence[objec
             return [(name, [row[i] if i < len(row) else "" for row in rows]) for i, name in enumerate(header)]
         is_array = text.lstrip().startswith("[")
         records = json.loads(text) if is_array else [json.loads(s) for s in text.split("\n") if s.strip()]
-    except (ValueError, RecursionError, csv.Error):
+    except ValueError, RecursionError, csv.Error:
         return None
     if not all(isinstance(record, dict) for record in records):
         return None

@@ -50,7 +50,7 @@ def unseal(key: bytes, sealed: bytes) -> bytes | None:
     """Returns None if authentication fails: wrong key or modified message."""
     try:
         return ChaCha20Poly1305(key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         return None
 
 

@@ -129,7 +129,7 @@ class LedgerFile:
             check = checker(_Data | _Cap | _Round | _Steps | _Answer | _Plain)
             lines = content[len(self._content) :].splitlines()
             entries = [cast(Entry, check(json.loads(line))) for line in lines]
-        except (FileNotFoundError, ValueError, TypeError, KeyError, Malformed):
+        except FileNotFoundError, ValueError, TypeError, KeyError, Malformed:
             raise HelioError(
                 "HELIO-3001",
                 f"The privacy ledger {self._file} is damaged, or was written by a later version.",
@@ -159,7 +159,7 @@ def earlier_epsilon_in(state: Path) -> float:
         if not all(type(each) in (int, float) and each >= 0 for each in spent):
             raise ValueError("an invalid epsilon")
         return float(sum(spent))
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         raise HelioError(
             "HELIO-3001",
             f"{file}, the log of questions that this site has answered, cannot be read.",

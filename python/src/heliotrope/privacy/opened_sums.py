@@ -28,7 +28,7 @@ class OpenedSums:
             pass
         except OSError as error:
             raise explain_os_error(error, f"read {self._file}") from None
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             raise HelioError(
                 "HELIO-3001",
                 f"{self._file}, the record of the secure sums that this site helped to open, is damaged.",

@@ -64,7 +64,7 @@ def _texts_of(row: Record, function: Formatter) -> list[Any]:
         return [single]
     try:
         texts = list(function(batch))
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         return single
     # A function that wraps one record's text in a list has printed the batch's columns.
     is_printed = any(repr(each) in str(text) for each in batch.values() for text in texts)

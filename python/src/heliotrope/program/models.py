@@ -129,7 +129,7 @@ def tokenizer_changes(model: Any, tokenizer: Any) -> dict[str, Any] | None:
     """The run-file keys that make a named model's tokenizer equal to this one. None if there are none."""
     try:
         own = library("transformers").AutoProcessor.from_pretrained(os.path.expanduser(model))
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return None
     if not (hasattr(tokenizer, "get_vocab") and hasattr(own, "get_vocab")):
         return {} if own.to_json_string() == tokenizer.to_json_string() else None

@@ -42,7 +42,7 @@ def _input_of(folder: Path) -> tuple[str, Sequence[str]]:
         if preparation["kind"] == "classifier":
             return preparation["input"]["kind"], preparation["input"]["columns"]
         return preparation["kind"], ()
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         # The program says why it cannot predict.
         return "text", ()
 

@@ -270,7 +270,7 @@ def _read_frame(frame: bytes) -> tuple[_Header, memoryview]:
         header = checker(_Header)(json.loads(frame[_PREFIX.size : begin].decode()))
     except Malformed as fault:
         raise _damaged(f"its header is wrong at {fault}") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _damaged("its header is not JSON") from None
     return cast(_Header, header), memoryview(frame)[begin:]
 

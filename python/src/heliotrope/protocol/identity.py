@@ -104,7 +104,7 @@ def is_signed_by(public_key: str, text: str, signature: str) -> bool:
         Ed25519PublicKey.from_public_bytes(from_base64url(public_key)).verify(
             from_base64url(signature), text.encode()
         )
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -31,7 +31,7 @@ class InvitationLink:
     """SHA-256 (hex) of the coordinator's certificate, if it is self-signed."""
     invitation: str | None
     """The signed invitation; None if the island must request admission."""
-    beyond: "InvitationLink | None" = None
+    beyond: InvitationLink | None = None
     """The coordinator's own addresses, if `addresses` belong to a relay."""
 
 
@@ -88,7 +88,7 @@ def run_invited_to(invitation: str) -> str | None:
     """
     try:
         said = json.loads(from_base64url(invitation.partition(".")[0]))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     run = said.get("run") if isinstance(said, dict) else None
     return run if isinstance(run, str) else None

@@ -516,7 +516,7 @@ def _read(union: Any, text: str, max_characters: int) -> object:
     try:
         # Python's parser accepts NaN and Infinity, which are not JSON.
         message = json.loads(text, parse_constant=_refuse_constant)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _malformed("it is not JSON") from None
     try:
         return checker(union)(message)

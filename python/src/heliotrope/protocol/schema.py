@@ -15,7 +15,6 @@ from typing import (
     Any,
     Literal,
     NotRequired,
-    TypeVar,
     Union,
     get_args,
     get_origin,
@@ -29,7 +28,6 @@ Check = Callable[[object], object]
 MAX_INTEGER = 2**53 - 1
 """The largest integer that JavaScript and Python represent identically."""
 
-_N = TypeVar("_N", int, float)
 
 _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
 
@@ -51,7 +49,7 @@ class Malformed(Exception):  # noqa: N818 - internal; callers convert it to a He
         self.problem = problem
         self.path = path
 
-    def inside(self, name: str) -> "Malformed":
+    def inside(self, name: str) -> Malformed:
         return type(self)(self.problem, (name, *self.path))
 
 
@@ -115,7 +113,7 @@ def _number(value: object, limits: Limits) -> float:
     return _bounded(number, limits)
 
 
-def _bounded(value: _N, limits: Limits) -> _N:
+def _bounded[N: (int, float)](value: N, limits: Limits) -> N:
     if not limits.least <= value <= limits.most:
         raise Malformed(f"{value} is not between {limits.least} and {limits.most}")
     return value

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import nn
@@ -26,8 +26,6 @@ from heliotrope.torch.parameters import (
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stages import Stages
 from heliotrope.torch.stored import Stored, is_localized, stored
-
-T = TypeVar("T")
 
 # Types that the host reads as float32.
 FLOATS = (torch.float32, torch.float16, torch.bfloat16, torch.float64)
@@ -118,7 +116,7 @@ class ModelState:
             for in_run, part in self.in_run({name: tensor}).items()
         }
 
-    def gathered(self, work: Callable[[], T]) -> list[T]:
+    def gathered[T](self, work: Callable[[], T]) -> list[T]:
         """The result of `work` on each rank. If it raises a HelioError on any, it does so on all."""
         if self.ranks is None:
             return [work()]
@@ -126,7 +124,7 @@ class ModelState:
         self.ranks.together(lambda: results.append(work()))
         return self.ranks.gathered(results[0])
 
-    def united(self, work: Callable[[], Mapping[str, T]]) -> dict[str, T]:
+    def united[T](self, work: Callable[[], Mapping[str, T]]) -> dict[str, T]:
         return _union(self.gathered(work))
 
     def in_run(self, tensors: Mapping[str, torch.Tensor]) -> dict[str, Stored]:
@@ -264,7 +262,7 @@ class ModelState:
                 )
 
 
-def _union(mappings: Iterable[Mapping[str, T]]) -> dict[str, T]:
+def _union[T](mappings: Iterable[Mapping[str, T]]) -> dict[str, T]:
     """The first value of each key."""
     union: dict[str, T] = {}
     for mapping in mappings:

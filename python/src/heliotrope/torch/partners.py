@@ -72,5 +72,5 @@ def _count(group: Any) -> object:
     """A value that changes with each collective of a group, or with each call if a backend has no counter."""
     try:
         return [group._get_backend(device)._get_sequence_number_for_group() for device in group._device_types]
-    except (AttributeError, RuntimeError):
+    except AttributeError, RuntimeError:
         return object()

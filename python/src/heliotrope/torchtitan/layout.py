@@ -91,7 +91,7 @@ def _config_in(assets: Path, model: Any) -> dict[str, Any] | None:
     """The downloaded config.json, unless it belongs to a model of another size with the same tokenizer."""
     try:
         config = dict(json.loads((assets / "config.json").read_text("utf-8")))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
     text = config.get("text_config", config)
     sizes = [text.get(key) for key in ("vocab_size", "hidden_size", "num_hidden_layers")]

@@ -20,7 +20,7 @@ export function divideSteps(total: number, islands: readonly Sharer[]): readonly
   const ideal = islands.map(({ stepMs, owed }) => roundMs / stepMs + owed);
   const steps = ideal.map((share) => Math.max(1, Math.floor(share)));
   // Steps are left over, or too many were given to islands that are too slow for one.
-  for (let over = total - steps.reduce((sum, each) => sum + each, 0); over !== 0; ) {
+  for (let over = total - steps.reduce((sum, each) => sum + each, 0); over !== 0;) {
     const sign = Math.sign(over);
     const lateMs = (i: number): number => (steps[i]! + Math.max(0, sign) - ideal[i]!) * islands[i]!.stepMs;
     const order = [...steps.keys()].filter((i) => steps[i]! + sign > 0).sort((a, b) => sign * (lateMs(a) - lateMs(b)));

@@ -59,7 +59,7 @@ export function takeBatches(
   let { next } = work;
   const taken = counts.map((count) => {
     const ranges: BatchRange[] = [];
-    for (let missing = count; missing > 0; ) {
+    for (let missing = count; missing > 0;) {
       const [first, length] = stack.pop() ?? [next, missing];
       const used = Math.min(length, missing);
       if (used < length) stack.push([first + used, length - used]);

@@ -132,7 +132,7 @@ export class PieceServer {
     const from = Number(/^bytes=(\d{1,15})-$/.exec(request.headers.range ?? '')?.[1] ?? 0);
     if (from > piece.length || from % 16 !== 0) return end(416);
     response.writeHead(from === 0 ? 200 : 206, { 'content-length': piece.length - from });
-    for (let at = from; at < piece.length && !response.destroyed; ) {
+    for (let at = from; at < piece.length && !response.destroyed;) {
       const window = 16 * Math.ceil(Math.min(WINDOW_BYTES, this.#up?.pieceBytes ?? WINDOW_BYTES) / 16);
       const part = await cryptPiece(this.#key, name, piece.subarray(at, at + window), at);
       await this.#up?.turn(part.length);

@@ -92,8 +92,7 @@ export class BaseFile implements Sink {
   set(piece: Uint8Array, offset: number): void {
     try {
       this.#requireOpen();
-      for (let at = 0; at < piece.length; )
-        at += writeSync(this.#descriptor, piece, at, piece.length - at, offset + at);
+      for (let at = 0; at < piece.length;) at += writeSync(this.#descriptor, piece, at, piece.length - at, offset + at);
     } catch (error) {
       throw explainSystemError(error, `store the base model in ${this.file}`);
     }
@@ -102,7 +101,7 @@ export class BaseFile implements Sink {
   subarray(begin: number, end: number): Uint8Array {
     this.#requireOpen();
     const bytes = new Uint8Array(Math.min(end, this.length) - begin);
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const got = readSync(this.#descriptor, bytes, at, bytes.length - at, begin + at);
       if (got === 0) throw explainSystemError(new Error('the file was truncated'), `read ${this.file}`);
       at += got;

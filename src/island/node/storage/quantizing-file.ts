@@ -97,7 +97,7 @@ export class QuantizingFile extends BaseFile {
 
   /** Bytes must arrive in order, but an incomplete piece may be sent again. */
   override set(bytes: Uint8Array, offset: number): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const [begin, size] = [this.heldBytes, Math.min(PIECE_BYTES, this.length - this.heldBytes)];
       const within = offset + at - begin;
       if (within < 0 || within >= size || !this.#isConsistent) throw notQuantized(`byte ${offset} is out of order`);

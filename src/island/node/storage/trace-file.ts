@@ -72,7 +72,7 @@ function* piecesAfter(file: string, from: number): Generator<Uint8Array> {
   const piece = Buffer.alloc(2 ** 20);
   const descriptor = openSync(file, 'r');
   try {
-    for (let at = from; ; ) {
+    for (let at = from; ;) {
       const bytes = readSync(descriptor, piece, 0, piece.length, at);
       if (bytes === 0) return;
       at += bytes;

@@ -27,7 +27,7 @@ export class NodeSliceRequests implements SliceRequests {
 
   async put(url: string, payload: Uint8Array, up: SendScheduler | undefined, signal: AbortSignal): Promise<void> {
     const write = async (request: ClientRequest): Promise<void> => {
-      for (let at = 0; at < payload.length && !request.destroyed; ) {
+      for (let at = 0; at < payload.length && !request.destroyed;) {
         const piece = payload.subarray(at, at + (up?.pieceBytes ?? PIECE_BYTES));
         at += piece.length;
         if (up !== undefined) await new Promise<void>((send) => up.take(piece.length, send));

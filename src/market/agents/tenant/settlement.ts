@@ -298,7 +298,7 @@ export class Settlement {
     const added = new Map<string, SignedReceipt>();
     const isKnown = (each: SignedReceipt): boolean => this.#receipts.has(idOf(each)) || added.has(idOf(each));
     let cursor = this.#cursor;
-    for (let skip = 0, hasMore = true; hasMore; ) {
+    for (let skip = 0, hasMore = true; hasMore;) {
       const page = await this.#options.receipts(skip, cursor?.number ?? 0);
       const [first, last] = [page[0], page.at(-1)];
       hasMore = page.length === MAX_RECEIPTS;

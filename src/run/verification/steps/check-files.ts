@@ -65,7 +65,7 @@ export class CheckFiles {
   async writePart(name: Name, offset: number, part: Uint8Array, totalBytes?: number): Promise<void> {
     const file = await open(this.#fileOf(name, 'part'), constants.O_WRONLY | constants.O_CREAT);
     try {
-      for (let at = 0; at < part.length; )
+      for (let at = 0; at < part.length;)
         at += (await file.write(part, at, part.length - at, offset + at)).bytesWritten;
       if (totalBytes === undefined) return;
       await file.truncate(totalBytes);

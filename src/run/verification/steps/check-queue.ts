@@ -62,7 +62,7 @@ export class CheckQueue {
 
   async #work(): Promise<void> {
     const { onVerdict, rest, say } = this.#options;
-    for (let inARow = 0; this.#waiting.length > 0; ) {
+    for (let inARow = 0; this.#waiting.length > 0;) {
       const next = this.#waiting[0]!;
       const verdict = await this.#attempt(next);
       if (this.#isClosed) return void rest();

@@ -71,7 +71,7 @@ const MAX_KOLMOGOROV_SMIRNOV = 0.35;
 export function changedAlike(sampled: Float32Array, secret: Float32Array): boolean {
   const [a, b] = [sampled, secret].map((changes) => changes.map(Math.abs).sort()) as [Float32Array, Float32Array];
   if (Number.isNaN(a.at(-1)! + b.at(-1)!)) return false;
-  for (let [i, j] = [0, 0]; i < a.length && j < b.length; ) {
+  for (let [i, j] = [0, 0]; i < a.length && j < b.length;) {
     const value = Math.min(a[i]!, b[j]!);
     while (a[i] === value) i++;
     while (b[j] === value) j++;

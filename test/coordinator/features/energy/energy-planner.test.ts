@@ -38,7 +38,7 @@ class Run {
 
   /** Advances time, and merges the islands' work every ten minutes. */
   for(hours: number, tokensAnHour: Readonly<Record<string, number>> = {}): void {
-    for (const endS = this.nowS + 3600 * hours; this.nowS < endS; ) {
+    for (const endS = this.nowS + 3600 * hours; this.nowS < endS;) {
       this.nowS += 600;
       const contributions = Object.entries(tokensAnHour).map(([island, tokens]) => ({
         island,

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../../../src/coordinator/core/events.ts';
 import { islandTotals } from '../../../../src/coordinator/core/feature-state/energy-state.ts';
@@ -194,7 +194,7 @@ describe('an impossible report is rejected by a named rule, and earlier totals s
     expect([other.wh, other.energy!.refused!.rule]).toEqual([200 * 10 * 3, 'time']);
   });
 
-  it('for any reports in any order, totals never shrink, and power and time stay plausible', () => {
+  it('for any reports in any order, totals never shrink, and power and time stay plausible', async () => {
     const number = fc.oneof(fc.nat(100), fc.constantFrom(0, 1, 3600, 1e6, 1e12));
     const totals = fc
       .record({
@@ -222,7 +222,7 @@ describe('an impossible report is rejected by a named rule, and earlier totals s
           { ...t, embodiedG: value },
         ][key]!;
       });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.record({ totals, account: fc.constantFrom('aaaaaaaa', 'bbbbbbbb', 'cccccccc') }), {
           maxLength: 40,

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { islandShare, type RunUsage, runEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
 import { NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
@@ -98,14 +98,14 @@ it('sums battery debt over islands, using each island’s latest log', () => {
   expect(runEnergy({ islands: two, ...used }, FACTORS).storedDebtWh).toBe(14);
 });
 
-it('the breakdowns by source and by quality always add up to the total', () => {
+it('the breakdowns by source and by quality always add up to the total', async () => {
   const amount = fc.double({ min: 0, max: 1e6, noNaN: true });
   const island = fc
     .record({ wh: amount, drawingS: amount, cpuS: amount, computeS: amount, keeps: fc.boolean() })
     .map(({ wh, drawingS, cpuS, computeS, keeps }) =>
       worker({ progress: progress(cpuS, computeS), ...(keeps ? { energy: books(wh, drawingS) } : {}) }),
     );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(island, { maxLength: 8 }), amount, amount, (islands, coordinatorCpuS, networkBytes) => {
       const energy = runEnergy({ islands, coordinatorCpuS, networkBytes }, FACTORS);
       for (const parts of [energy.computeWh, energy.qualityWh, energy.parts])

@@ -72,7 +72,7 @@
     <path d={land} transform="translate({pointOf({ latitudeDeg: 0, longitudeDeg: 0 }).join(' ')}) scale({scaleX} {scaleY})" />
     {#each labels as { name, x, y }, i (i)}<circle class="town" cx={x} cy={y} r="2.5" /><text {x} y={y + 19}>{name}</text>{/each}
     {#if isPlaced}
-      {@const [cx, cy] = pointOf(location)}
+      {const [cx, cy] = $derived(pointOf(location))}
       <circle class="pin" {cx} {cy} r="7" />
     {/if}
   </svg>

@@ -118,7 +118,7 @@
     {#if isNew && step === 0}<p class="card">{INTRODUCTION} You paste it after these five steps.</p>{/if}
     <nav aria-label="Steps">
       {#each STEPS as { name }, i (name)}
-        <button type="button" class:passed={isNew && i < step} aria-current={i === step ? 'step' : undefined} disabled={isNew && i > step + 1} onclick={() => go(i)}>{name}</button>
+        <button type="button" class={{ passed: isNew && i < step }} aria-current={i === step ? 'step' : undefined} disabled={isNew && i > step + 1} onclick={() => go(i)}>{name}</button>
       {/each}
     </nav>
     <form class="card" onsubmit={submit} bind:this={element}>

@@ -3,7 +3,7 @@
   const { used, total, isProblem = false }: { used: number; total: number; isProblem?: boolean } = $props();
 </script>
 
-<div class="track" aria-hidden="true"><div class:isProblem style:width="{Math.min(100, (100 * used) / Math.max(1, total))}%"></div></div>
+<div class="track" aria-hidden="true"><div class={{ isProblem }} style:width="{Math.min(100, (100 * used) / Math.max(1, total))}%"></div></div>
 
 <style>
   .track {

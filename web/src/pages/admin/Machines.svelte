@@ -61,8 +61,8 @@
 </div>
 {#if resource.problem !== undefined}<ErrorAlert problem={resource.problem} />{/if}
 {#if list !== undefined}
-  {@const isOpen = list.providers === 'open'}
-  <div class="mode admin-head" class:open={isOpen}>
+  {const isOpen = $derived(list.providers === 'open')}
+  <div class={['mode admin-head', { open: isOpen }]}>
     <p role="status"><Icon name={isOpen ? 'attention' : 'good'} /><span>{PROVIDERS_TEXT[list.providers]}</span></p>
     {#if isOpen}
       <ConfirmButton
@@ -124,7 +124,7 @@
     <p class="muted">A tenant can restrict a job to one group, such as the machines in your own building.</p>
     <ul class="admin-rows">
       {#each list.groups as name (name)}
-        {@const members = list.machines.filter(({ state, groups }) => state === 'approved' && groups.includes(name))}
+        {const members = $derived(list.machines.filter(({ state, groups }) => state === 'approved' && groups.includes(name)))}
         <li>
           <div><b>{name}</b><p class="small muted">{count(members.length, 'approved machine')}</p></div>
           <ConfirmButton name="Remove" icon="remove" danger question="Remove the group {name}?" consequence="Its machines stay approved." act={() => remove(GROUPS + queryOf({ name })).then(refresh)} />

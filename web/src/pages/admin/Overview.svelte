@@ -33,7 +33,7 @@
 
 {#if attention.problem !== undefined}<ErrorAlert main={attention.data === undefined} problem={attention.problem} />{/if}
 {#if attention.data !== undefined}
-  {@const { items } = attention.data}
+  {const { items } = $derived(attention.data)}
   <h1>{items.length === 0 ? 'Nothing needs' : items.length === 1 ? 'One thing needs' : `${items.length} things need`} your attention.</h1>
   {#if items.length > 0}
     <ul class="admin-rows" aria-label="Needs attention">

@@ -16,7 +16,7 @@
 {#if queue.problem !== undefined}<ErrorAlert problem={queue.problem} />{/if}
 {#if queue.data?.length === 0}<p class="muted">No job is training or waiting.</p>{/if}
 {#each ['Stuck', 'Training', 'Waiting'] as title (title)}
-  {@const jobs = (queue.data ?? []).filter((job) => sectionOf(job) === title)}
+  {const jobs = $derived((queue.data ?? []).filter((job) => sectionOf(job) === title))}
   {#if jobs.length > 0}
     <section aria-label={title}>
       <h2>{title} <span class="muted">{jobs.length}</span></h2>

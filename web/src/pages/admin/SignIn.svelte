@@ -37,7 +37,7 @@
 <h1>Your sign-in</h1>
 {#if stored.problem !== undefined}<ErrorAlert problem={stored.problem} />{/if}
 {#if stored.data !== undefined}
-  {@const { isSet } = stored.data}
+  {const { isSet } = $derived(stored.data)}
   <ul class="admin-rows">
     <li>
       <div><b>Password</b><p class="small muted">{isSet ? 'You' : 'With a password, you'} can sign in from any browser at {location.origin}/admin.</p></div>

@@ -21,8 +21,8 @@
 <h1>Storage</h1>
 {#if disk.problem !== undefined}<ErrorAlert problem={disk.problem} />{/if}
 {#if disk.data !== undefined}
-  {@const { state, totalBytes, freeBytes } = disk.data}
-  {@const users = disk.data.tenants.filter(({ uploadBytes, resultBytes }) => uploadBytes + resultBytes > 0)}
+  {const { state, totalBytes, freeBytes } = $derived(disk.data)}
+  {const users = $derived(disk.data.tenants.filter(({ uploadBytes, resultBytes }) => uploadBytes + resultBytes > 0))}
   {#if totalBytes > 0}
     <div>
       <p><b>{WARNINGS[state]}</b> {bytes(freeBytes)} of {bytes(totalBytes)} are free.</p>

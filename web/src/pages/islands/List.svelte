@@ -121,7 +121,7 @@
     <div role="row" class="row top" aria-rowindex="1">
       {#each columns as { name, sort: by } (name)}
         <span role="columnheader" aria-sort={sort === by ? (descending ? 'descending' : 'ascending') : 'none'}>
-          <button type="button" class:chosen={sort === by} onclick={() => order(by)}>{name}{sort === by ? (descending ? ' ↓' : ' ↑') : ''}</button>
+          <button type="button" class={{ chosen: sort === by }} onclick={() => order(by)}>{name}{sort === by ? (descending ? ' ↓' : ' ↑') : ''}</button>
         </span>
       {/each}
     </div>

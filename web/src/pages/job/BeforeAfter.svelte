@@ -30,7 +30,7 @@
       </thead>
       <tbody>
         {#each quality.scores as { metric, before, after } (metric)}
-          {@const { name, better, text } = METRICS[metric]}
+          {const { name, better, text } = $derived(METRICS[metric])}
           <tr>
             <td>{name}<br /><span class="muted small">{better} is better</span></td>
             <td class="number">{before === null ? '–' : text(before)}</td>

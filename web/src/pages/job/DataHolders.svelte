@@ -12,7 +12,7 @@
 </script>
 
 {#if resource.data !== undefined}
-  {@const { restrictTo, isComplete, machines } = resource.data}
+  {const { restrictTo, isComplete, machines } = $derived(resource.data)}
   <section aria-labelledby="holders">
     <h2 id="holders">Machines that held the data</h2>
     {#if restrictTo !== null}<p class="muted">The job is restricted to {restrictionText(restrictTo)}.</p>{/if}

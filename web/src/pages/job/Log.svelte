@@ -39,7 +39,7 @@
     {#each listed.slice(0, shown) as { number, atS, level, message, isDetail } (number)}
       <li>
         <time class="muted small" title={utcOf(atS)}>{dateOf(atS)}</time>
-        <p class:muted={isDetail}>{#if level !== 'info'}<b class={level}>{level === 'warn' ? 'Warning' : 'Error'}:</b>{' '}{/if}<Message text={asSentence(message)} /></p>
+        <p class={{ muted: isDetail }}>{#if level !== 'info'}<b class={level}>{level === 'warn' ? 'Warning' : 'Error'}:</b>{' '}{/if}<Message text={asSentence(message)} /></p>
       </li>
     {/each}
   </ol>

@@ -19,7 +19,7 @@
 
 <ul class="admin-rows">
   {#each queue.payouts as { id, key, name, amountMicro, to, askedS } (id)}
-    {@const amount = `${formatCredits(amountMicro)} credits`}
+    {const amount = $derived(`${formatCredits(amountMicro)} credits`)}
     <li>
       <div><b>{name} asks for {amount}</b><p class="small muted">ID {machineIdOf(key)}, requested {dateOf(askedS)}. Send to: {to}</p></div>
       <div class="admin-buttons">
@@ -29,7 +29,7 @@
     </li>
   {/each}
   {#each queue.disputes as { id, providerName, coveredMicro, owedMicro, objection, answer } (id)}
-    {@const amount = `${formatCredits(coveredMicro + owedMicro)} credits`}
+    {const amount = $derived(`${formatCredits(coveredMicro + owedMicro)} credits`)}
     <li>
       <div>
         <b>{amount} for {providerName} are disputed</b>

@@ -45,7 +45,7 @@
       <dt>What do I install?</dt>
       <dd>
         {#if community !== undefined}Tenants need only a browser.{/if}
-        The commands below need Node 20 or later, and Heliotrope. It is not on npm: {isOperator ? 'take' : 'ask the operator for'} the URL of its
+        The commands below need Node 26 or later, and Heliotrope. It is not on npm: {isOperator ? 'take' : 'ask the operator for'} the URL of its
         repository, and run <code>npm install <span>--global</span> git+URL</code>.
       </dd>
     </div>

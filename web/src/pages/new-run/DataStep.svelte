@@ -122,14 +122,13 @@
 </script>
 
 {#if form.isTenant}
-  {@const providers = form.market.data?.providers}
+  {const providers = $derived(form.market.data?.providers)}
   <p class="notice" role="note"><Icon name="attention" /><span><strong>Before you upload:</strong> {DATA_NOTICE} {providers && PROVIDERS_NOTICES[providers]}</span></p>
 {/if}
 {#if uploads !== null}
   <!-- svelte-ignore a11y_no_static_element_interactions -->
   <div
-    class="drop"
-    class:over={isOver}
+    class={['drop', { over: isOver }]}
     ondragover={(event) => {
       event.preventDefault();
       isOver = true;

@@ -61,7 +61,7 @@
     </p>
   </div>
   {#if quote !== undefined && preview !== undefined}
-    {@const taken = quote.depth.filter((level) => level.taken > 0)}
+    {const taken = $derived(quote.depth.filter((level) => level.taken > 0))}
     <p>
       {#if quote.tokens === 0}
         No offer suits this run now. The run would wait for one.

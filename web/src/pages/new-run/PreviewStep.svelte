@@ -29,7 +29,7 @@
     </div>
   {/if}
 {:else}
-  {@const { sample, training, validation } = preview}
+  {const { sample, training, validation } = $derived(preview)}
   <div class="sample" aria-busy={form.isReading}>
     {#if form.failure !== undefined}<p class="small muted">This preview is from before the error.</p>{/if}
     {#if sample.kind === 'table'}
@@ -72,7 +72,7 @@
           <li>
             <p><b>{name}</b> <span class="small muted">{count(examples, 'image')}</span></p>
             <div role="img" aria-label="First images of {name}">
-              {#each images as image (image)}<canvas width={image.width} height={image.height} use:paint={image}></canvas>{/each}
+              {#each images as image (image)}<canvas width={image.width} height={image.height} {@attach (canvas) => paint(canvas, image)}></canvas>{/each}
             </div>
           </li>
         {/each}

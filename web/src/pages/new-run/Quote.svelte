@@ -56,7 +56,7 @@
     {#if quote.jobsAhead > 0}<div><dt>Queue</dt><dd>{count(quote.jobsAhead, 'job')} ahead</dd></div>{/if}
   </dl>
   {#if quote.emissions !== undefined && quote.emissions.byDeadline.length > 0}
-    {@const { emissions } = quote}
+    {const emissions = $derived(quote.emissions)}
     <table class="small">
       <thead><tr><th>Deadline</th><th>Emissions</th><th>Against one machine</th></tr></thead>
       <tbody>

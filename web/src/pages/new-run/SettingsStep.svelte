@@ -26,7 +26,7 @@
 <div class="fields">
   <label class="form-field name">{form.isTenant ? 'Job' : 'Run'} name <input class="field" maxlength="100" placeholder={form.defaultName} spellcheck="false" bind:value={form.entries.name} /></label>
   {#each SETTINGS.filter(([key]) => form.isLanguage || key !== 'context') as [key, label] (key)}
-    {@const isWhole = key !== 'learningRate' && key !== 'epochs'}
+    {const isWhole = $derived(key !== 'learningRate' && key !== 'epochs')}
     <NumberInput {label} {isWhole} min={isWhole ? 1 : 0} placeholder={placeholderOf(defaultOf(key))} bind:value={form.entries[key]} />
   {/each}
 </div>

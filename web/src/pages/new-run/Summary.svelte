@@ -125,7 +125,7 @@
     <p class="small"><Message text={verificationText(quotedVerification(preview.whyUnverified))} /></p>
   {/if}
   <FieldError {problem} />
-  <button type="button" class="button start" class:primary={missing === undefined && !isStarting} disabled={missing !== undefined || isStarting} onclick={start}>
+  <button type="button" class={['button start', { primary: missing === undefined && !isStarting }]} disabled={missing !== undefined || isStarting} onclick={start}>
     <Icon name="play" />{form.isTenant ? (isStarting ? 'Submitting…' : 'Submit job') : isStarting ? 'Starting…' : 'Start run'}
   </button>
   <p class="small muted missing" role="status">{missing ?? ''}</p>

@@ -23,8 +23,7 @@
   <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
   <pre role="region" aria-label="Tokens" tabindex="0">{#each shown.tokens as { text, role, isSpecial }, i (i)}<svelte:element
         this={role === 'trained' ? 'mark' : role === 'truncated' ? 's' : 'span'}
-        class:masked={role === 'masked'}
-        class:special={isSpecial}>{text}</svelte:element
+        class={{ masked: role === 'masked', special: isSpecial }}>{text}</svelte:element
       >{/each}{shown.hasMore ? ' …' : ''}</pre>
 </div>
 

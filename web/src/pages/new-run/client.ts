@@ -49,7 +49,7 @@ export async function askUntilAnswered<T>(path: string, body: object, signal: Ab
 /** @throws ApiError */
 export async function* estimateLines(body: object, signal: AbortSignal): AsyncGenerator<EstimateLine> {
   const reader = (await post('/v1/estimates', body, signal)).body!.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = ''; ; ) {
+  for (let rest = ''; ;) {
     const { value } = await reader.read().catch(() => ({ value: undefined }));
     if (value === undefined) return;
     const lines = (rest + value).split('\n');

@@ -26,7 +26,7 @@
     <h2>{samples.length > 1 ? 'Text samples during training' : 'Text sample'}</h2>
     <ol>
       {#each samples as checkpoint (checkpoint.id)}
-        {@const { runStep, validationLoss, sample } = checkpoint}
+        {const { runStep, validationLoss, sample } = $derived(checkpoint)}
         <li>
           <div class="muted small">Step {integer(runStep)}{stepUnit}{#if validationLoss !== null}<br />Loss {lossText(checkpoint)}{/if}</div>
           <blockquote><b>{sample!.prompt}</b>{unwrap(sample!.text)}</blockquote>
@@ -46,7 +46,7 @@
         <thead><tr><th scope="col">Step{stepUnit}</th><th scope="col">Saved</th>{#if hasLoss}<th scope="col">Validation loss</th>{/if}{#if canDownload}<th scope="col">Download</th>{/if}</tr></thead>
         <tbody>
           {#each checkpoints as checkpoint (checkpoint.id)}
-            {@const { id, atS, runStep, formats } = checkpoint}
+            {const { id, atS, runStep, formats } = $derived(checkpoint)}
             <tr>
               <td>{integer(runStep)}</td>
               <td>{#if atS !== null}<time title={utcOf(atS)}>{dateOf(atS)}</time>{:else}–{/if}</td>

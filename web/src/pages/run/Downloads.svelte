@@ -23,7 +23,7 @@
 
 <div role="group" aria-label="Download the model">
   {#each formats as format (format)}
-    {@const [name, use] = FORMATS[format]}
+    {const [name, use] = $derived(FORMATS[format])}
     <span class="button">
       <Icon name="download" />
       <span>

@@ -101,7 +101,7 @@
       <p>{isAtCursor ? 'At cursor' : isOver(run.state) ? 'Final' : 'Latest'}</p>
       <dl>
         {#each readings as [title, value] (title)}<div class="reading"><dt>{title}</dt><dd>{value}</dd></div>{/each}
-        {#each spent as [title, value, one] (title)}<div class:chosen={one === against}><dt>{title}</dt><dd>{value}</dd></div>{/each}
+        {#each spent as [title, value, one] (title)}<div class={{ chosen: one === against }}><dt>{title}</dt><dd>{value}</dd></div>{/each}
       </dl>
     </div>
   {/snippet}

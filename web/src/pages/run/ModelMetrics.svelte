@@ -26,7 +26,7 @@
     </p>
   {/each}
   {#if metrics !== undefined && metrics.task !== 'regression'}
-    {@const { auc, classes } = metrics}
+    {const { auc, classes } = $derived(metrics)}
     <div class="figures">
       <Figures
         figures={[
@@ -81,7 +81,7 @@
               {#each confusionMatrix(metrics) as row, i (i)}
                 <tr>
                   <th scope="row">{classes[i]!.name}</th>
-                  {#each row as examples, j (j)}<td class="number" class:correct={i === j} class:muted={examples === 0}>{integer(examples)}</td>{/each}
+                  {#each row as examples, j (j)}<td class={['number', { correct: i === j, muted: examples === 0 }]}>{integer(examples)}</td>{/each}
                 </tr>
               {/each}
             </tbody>

@@ -56,7 +56,7 @@
       </thead>
       <tbody>
         {#each shown as site (site.island)}
-          {@const { island, before, last } = site}
+          {const { island, before, last } = $derived(site)}
           <tr>
             <td><a href="/runs/{encodeURIComponent(run)}/islands/{encodeURIComponent(island)}">{island}</a></td>
             <td class="number">{integer(last.examples)}</td>

@@ -10,13 +10,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from heliotrope.builtin.data.port import DataPort
 from heliotrope.builtin.data.workers import Workers
 from heliotrope.errors import HelioError
-
-T = TypeVar("T")
 
 # Maximum size of a piece, uncompressed and with gzip's overhead.
 PIECE_BYTES = 128 * 1024
@@ -66,7 +63,7 @@ class Pieces:
         """Whether data of this many bytes fit in the cache."""
         return size <= self._memory_bytes
 
-    def download(self, path: str, max_bytes: int, parse: Callable[[bytes], T | None]) -> Future[T]:
+    def download[T](self, path: str, max_bytes: int, parse: Callable[[bytes], T | None]) -> Future[T]:
         """Starts a download that is not cached. `parse` returns None for malformed content."""
 
         def fetch() -> T:

@@ -151,6 +151,6 @@ def _problem_of(body: bytes) -> str | None:
     """The host's error message, truncated and without control characters."""
     try:
         said = json.loads(body)["error"]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
     return "".join(c if c.isprintable() else "?" for c in said[:500]) if isinstance(said, str) else None

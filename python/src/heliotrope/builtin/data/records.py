@@ -158,7 +158,7 @@ def begins_with_records(text: str, text_field: str | None, reader: int = 4) -> b
     def is_record(line: str) -> bool:
         try:
             value = json.loads(line)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         if not isinstance(value, dict):
             return False
@@ -301,7 +301,7 @@ def _has_weight(record: _Record) -> bool:
         return True
     try:
         weight = float(record.values[name])
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         weight = None
     if weight not in (0, 1):
         raise record.refusal(

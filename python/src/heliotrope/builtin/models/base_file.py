@@ -116,7 +116,7 @@ class BaseFile:
                 self._header |= header
                 self._data_offsets |= dict.fromkeys(header, start + 8 + header_bytes)
             self._settings = json.loads(metadata.get("quantization_config", "null"))
-        except (ValueError, AttributeError, TypeError):
+        except ValueError, AttributeError, TypeError:
             raise invalid_base("sent base weights that are not a safetensors file") from None
         self.is_published = self._settings is not None
         # Bits per weight, if the file was quantized while it was downloaded.
@@ -180,7 +180,7 @@ class BaseFile:
             block, nested_block = int(state["blocksize"]), int(state.get("nested_blocksize", 0))
             nested_offset = float(state["nested_offset"]) if nested_block else 0
             fits = state["shape"] == list(shape) and block > 0 and columns % math.lcm(block, 2) == 0
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             fits = False
         offset, dtype, count = self._locate_flat(name)
         if not fits or 2 * count * dtype.itemsize != math.prod(shape):

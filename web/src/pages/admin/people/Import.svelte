@@ -112,7 +112,7 @@
                 <p class="small muted">{aboutText(row)}</p>
                 {#if row.note !== null}<p class="small">{row.note}</p>{/if}
               </td>
-              <td><span class="admin-tag" class:problem={row.action === 'error'} class:good={row.action === 'create'}>{ACTION_LABELS[row.action]}</span></td>
+              <td><span class={['admin-tag', { problem: row.action === 'error', good: row.action === 'create' }]}>{ACTION_LABELS[row.action]}</span></td>
               {#if !isFree}<td class="number">{row.creditsMicro === 0 ? '–' : formatCredits(row.creditsMicro)}</td>{/if}
             </tr>
           {/each}

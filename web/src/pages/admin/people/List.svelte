@@ -100,7 +100,7 @@
           <tr>
             <td class="tick"><input type="checkbox" aria-label="Select {nameOf(person)}" checked={ticked.has(person.id)} onchange={({ currentTarget }) => select([person], currentTarget.checked)} /></td>
             <td><a href="/admin/people/{person.name}">{nameOf(person)}</a><p class="small muted">{[person.group, person.email ?? person.name].filter(Boolean).join(' · ')}</p></td>
-            <td><span class="admin-tag" class:problem={person.isSuspended} class:good={statusOf(person) === 'Active'}>{statusOf(person)}</span></td>
+            <td><span class={['admin-tag', { problem: person.isSuspended, good: statusOf(person) === 'Active' }]}>{statusOf(person)}</span></td>
             {#if !isFree}<td class="number">{credits(person.availableMicro!)}</td>{/if}
             <td class="number wide-only">{integer(person.usage.jobs)}</td>
             <td class="number wide-only">{bytes(person.usage.storageBytes + (person.usage.resultBytes ?? 0))}</td>

@@ -40,8 +40,8 @@
 {#if links !== undefined}
   <Links {links} close={() => (links = undefined)} />
 {:else if account.data !== undefined}
-  {@const person = account.data}
-  {@const usage = person.usage as Readonly<Record<string, number | undefined>>}
+  {const person = $derived(account.data)}
+  {const usage = $derived(person.usage as Readonly<Record<string, number | undefined>>)}
   <div>
     <div class="admin-head">
       <h1>{nameOf(person)}</h1>
@@ -51,7 +51,7 @@
       </ConfirmButton>
     </div>
     <p class="about muted">
-      <span class="admin-tag" class:problem={person.isSuspended} class:good={statusOf(person) === 'Active'}>{statusOf(person)}</span>
+      <span class={['admin-tag', { problem: person.isSuspended, good: statusOf(person) === 'Active' }]}>{statusOf(person)}</span>
       {aboutText(person, person.lastSeenAtS ? `last seen ${dateOf(person.lastSeenAtS)}` : undefined)}
     </p>
   </div>
@@ -61,7 +61,7 @@
       <div><span class="small muted">Credits</span> <b>{credits(person.availableMicro)}</b> <span class="small muted">and {credits(person.reservedMicro)} reserved</span></div>
     {/if}
     {#each QUOTAS as { key, label, kind } (key)}
-      {@const [used, total, text] = [usage[key], person.quotas[key]!, kind === 'bytes' ? bytes : String]}
+      {const [used, total, text] = $derived([usage[key], person.quotas[key]!, kind === 'bytes' ? bytes : String])}
       <div>
         <span class="small muted">{label}</span> <b>{text(used ?? total)}</b>
         {#if total >= UNLIMITED_BYTES}<span class="small muted">no limit</span>

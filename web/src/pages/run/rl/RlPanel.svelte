@@ -25,7 +25,7 @@
 </script>
 
 {#if view.data}
-  {@const { steps, heldOut, samples, roles, maxStaleness } = view.data}
+  {const { steps, heldOut, samples, roles, maxStaleness } = $derived(view.data)}
   {#if steps.step.length > 1 && heldOut.step.length > 0}
     <div class="wide"><StepChart title="Reward vs. steps" height={300} {...rewardChart(view.data)} /></div>
     <div class="three wide">
@@ -47,7 +47,7 @@
     <p class="muted">The reward curve appears after two steps. The initial model is validated first, which needs a learner and a rollout island.</p>
   {/if}
   {#if samples.length > 0}
-    {@const hasBefore = samples.some(({ before }) => before !== null)}
+    {const hasBefore = $derived(samples.some(({ before }) => before !== null))}
     <section>
       <h2>Sample completions</h2>
       <Scroll label="Table of sample completions">

@@ -19,9 +19,9 @@
 
 <article class={answer.model} aria-label={name} aria-busy={isPending(answer)}>
   <p class="small"><b>{name}</b> <span class="muted">{status}</span></p>
-  <p class="text" class:generating={answer.status === 'generating'}>{#if prompt !== ''}<b>{prompt}</b>{/if}{answer.text}</p>
+  <p class={['text', { generating: answer.status === 'generating' }]}>{#if prompt !== ''}<b>{prompt}</b>{/if}{answer.text}</p>
   {#if answer.status === 'done' && answer.text === ''}<p class="muted small">The model ended its text at once.</p>{/if}
-  {#if answer.note !== ''}<p class="small note" class:failed={answer.status === 'failed'}><Message text={answer.note} /></p>{/if}
+  {#if answer.note !== ''}<p class={['small note', { failed: answer.status === 'failed' }]}><Message text={answer.note} /></p>{/if}
 </article>
 
 <style>

@@ -13,7 +13,7 @@
   }
 </script>
 
-<label class:over={isOver}>
+<label class={{ over: isOver }}>
   {@render children()}
   <input
     type="file"

@@ -15,7 +15,7 @@
   {:else if predicted.prediction === undefined}
     <p class="muted">{predicted.isBusy ? 'Running the model…' : hint}</p>
   {:else}
-    {@const { values, probabilities, warning } = predicted.prediction}
+    {const { values, probabilities, warning } = $derived(predicted.prediction)}
     <dl>
       {#each values as { target, value } (target)}<dt class="muted small">Predicted {target}</dt><dd>{shown(value)}</dd>{/each}
     </dl>

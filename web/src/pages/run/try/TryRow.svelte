@@ -27,7 +27,7 @@
   <form onsubmit={predict} oninput={() => predicted.reset()}>
     <div class="fields">
       {#each columns as column, at (column.name)}
-        <label class:wide={column.kind === 'text'}>
+        <label class={{ wide: column.kind === 'text' }}>
           <span class="muted small">{column.name}</span>
           {#if column.kind === 'category'}
             <select class="field" bind:value={cells[at]}>

@@ -61,7 +61,7 @@
     {:else if error !== undefined}
       <p class="error">{error}</p>
     {:else if result !== undefined}
-      {@const { rows, predicted, warned, notices, csv } = result}
+      {const { rows, predicted, warned, notices, csv } = $derived(result)}
       <div class="summary">
         <p>
           <b>{integer(predicted)} of {count(rows, 'row')} predicted</b> in {name}.
@@ -73,7 +73,7 @@
     {/if}
   </div>
   {#if result !== undefined}
-    {@const { columns, rows } = result.preview}
+    {const { columns, rows } = $derived(result.preview)}
     <Scroll label="Preview of the spreadsheet">
       <table>
         <thead><tr>{#each columns as column, i (i)}<th scope="col">{column}</th>{/each}</tr></thead>

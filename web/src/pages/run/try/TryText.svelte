@@ -37,7 +37,7 @@
 </script>
 
 {#snippet turns()}
-  <div class="turns" class:empty={conversation.turns.length === 0} role="log" aria-label="Answers">
+  <div class={['turns', { empty: conversation.turns.length === 0 }]} role="log" aria-label="Answers">
     {#each conversation.turns as turn (turn)}
       {#if isChat}<p class="question"><span class="hidden-text">You: </span>{turn.prompt}</p>{/if}
       <div class="answers">

@@ -1,8 +1,8 @@
 /**
- * Runs a project script on Node 24, after installing missing dependencies. This file runs on Node 20 or later; the npm
- * package `node` provides Node 24 (docs/design/decisions.md).
+ * Runs a project script on Node 26, after installing missing dependencies. This file runs on Node 20 or later; the npm
+ * package `node` provides Node 26 (docs/design/decisions.md).
  *
- * Usage: node scripts/with-node24.mjs SCRIPT [ARGUMENT…]
+ * Usage: node scripts/with-node.mjs SCRIPT [ARGUMENT…]
  */
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -54,12 +54,12 @@ function install() {
 }
 
 /** The executable from the `node` package, or the current one if the package is missing and this Node is new enough. */
-function node24() {
+function packagedNode() {
   const packaged = path.join(modules, 'node', 'bin', process.platform === 'win32' ? 'node.exe' : 'node');
   if (existsSync(packaged)) return packaged;
-  if (Number(process.versions.node.split('.')[0]) >= 24) return process.execPath;
+  if (Number(process.versions.node.split('.')[0]) >= 26) return process.execPath;
   process.stderr.write(
-    'error: Node 24 is required, but the `node` package did not install it. Delete node_modules and run this again.\n',
+    'error: Node 26 is required, but the `node` package did not install it. Delete node_modules and run this again.\n',
   );
   process.exit(1);
 }
@@ -78,7 +78,7 @@ function buildPages(node) {
 }
 
 install();
-const node = node24();
+const node = packagedNode();
 buildPages(node);
 become(node, ['--disable-warning=ExperimentalWarning', ...process.argv.slice(2)], {
   ...process.env,

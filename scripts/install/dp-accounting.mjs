@@ -9,6 +9,8 @@ import path from 'node:path';
 import { installWithUv } from './uv.mjs';
 
 const VERSION = '0.7.0';
+/** Its dependencies without dm-tree, which only its own tests import, and which has no wheel for Python 3.15. */
+const IMPORTED = ['absl-py<3', 'attrs<24', 'mpmath~=1.2', 'numpy<3', 'scipy~=1.7', 'typing-extensions~=4.9.0'];
 
 /** @returns {string} a Python that has `dp_accounting` */
 export function installDpAccounting() {
@@ -20,7 +22,8 @@ export function installDpAccounting() {
   execFileSync(isWindows ? 'python' : 'python3', ['-m', 'venv', '--clear', '--without-pip', folder], {
     stdio: 'inherit',
   });
-  if (!installWithUv(python, [`dp-accounting==${VERSION}`])) throw new Error('dp-accounting could not be installed.');
+  if (!installWithUv(python, IMPORTED) || !installWithUv(python, ['--no-deps', `dp-accounting==${VERSION}`]))
+    throw new Error('dp-accounting could not be installed.');
   writeFileSync(marker, '');
   return python;
 }

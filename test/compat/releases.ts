@@ -100,8 +100,7 @@ export const fixturesOf = (commit: string): string => path.join(ROOT, 'test/fixt
 
 /**
  * Extracts a commit from the git history into a temporary folder, and returns that folder. It uses today's installed packages where they
- * include all of its dependencies at the same versions, and installs its own otherwise. `proxy-from-env` is a development
- * dependency only for that reason.
+ * include all of its dependencies at the same versions, and installs its own otherwise.
  */
 export function checkOut(commit: string): string {
   const folder = path.join(tmpdir(), 'heliotrope-releases', commit);
@@ -118,6 +117,9 @@ export function checkOut(commit: string): string {
   if (Object.entries(manifest(folder).dependencies).every(isInstalled))
     symlinkSync(installed, path.join(folder, 'node_modules'), 'junction');
   else execFileSync('npm', ['ci', '--omit=dev', '--ignore-scripts'], { cwd: folder, stdio: 'inherit' });
+  // It downloads the release's ONNX Runtime, which is not among its dependencies.
+  if (existsSync(path.join(folder, 'bin/postinstall.mjs')))
+    execFileSync(process.execPath, [path.join(folder, 'bin/postinstall.mjs')], { stdio: 'inherit' });
   // As in its package, which also has the module paths of earlier releases.
   if (existsSync(path.join(folder, 'scripts/forwarding.mjs')))
     execFileSync(process.execPath, [path.join(folder, 'scripts/forwarding.mjs')]);

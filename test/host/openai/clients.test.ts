@@ -72,7 +72,7 @@ afterAll(async () => {
 });
 
 it('stores, lists, returns and deletes files', async () => {
-  expect(VERSION).toBe('7.79.0');
+  expect(VERSION).toBe('7.83.0');
   expect(file).toMatchObject({ filename: 'my chats.jsonl', bytes: Buffer.byteLength(CONVERSATIONS) });
   expect(await (await client.files.content(file.id)).text()).toBe(CONVERSATIONS);
   const large = await client.files.create({ file: await toFile(Buffer.alloc(2e6), '../a:b'), purpose: 'fine-tune' });
@@ -227,7 +227,7 @@ it.skipIf(PYTHON === undefined)('works with the Python package, which validates 
   const { stdout } = await promisify(execFile)(PYTHON!, [script, job.id, data], { env });
   const answer = await ownAnswer();
   expect(JSON.parse(stdout)).toEqual({
-    version: '3.76.1',
+    version: '3.80.0',
     bytes: file.bytes,
     isListed: true,
     epochs: 2,

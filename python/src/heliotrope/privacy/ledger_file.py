@@ -94,7 +94,9 @@ class LedgerFile:
         try:
             self._folder.mkdir(parents=True, exist_ok=True)
             # Node.js has no other file lock that is released when a process is killed.
-            lock = sqlite3.connect(self._folder / "ledger.lock", _LOCK_TIMEOUT_S, isolation_level=None)
+            lock = sqlite3.connect(
+                self._folder / "ledger.lock", timeout=_LOCK_TIMEOUT_S, isolation_level=None
+            )
             with closing(lock):
                 lock.execute("BEGIN EXCLUSIVE")
                 yield self._read_new()

@@ -224,7 +224,7 @@ it('takes only a native, released CPython that every build supports', () => {
   expect(suitablePython(JSON.stringify(unsuitable), 'arm64')).toBeUndefined();
   expect(suitablePython(JSON.stringify([...unsuitable, python('3.14.2')]), 'arm64')).toBe('3.14.2');
   const forTorch = (version: string) => suitablePython(JSON.stringify(unsuitable), 'arm64', maxPythonFor({ version }));
-  expect(['2.16.0+cpu', '2.14.1+cu126', '2.10.0'].map(forTorch)).toEqual(['3.15.3', undefined, undefined]);
+  expect(['2.15.0+xpu', '3.0.0', '2.14.1+cu126'].map(forTorch)).toEqual(['3.15.3', '3.15.3', undefined]);
 
   const prefix = emptyHome().HELIOTROPE_HOME!;
   const installed = ['3.15', '3.14'].map((minor) => python(`${minor}.1`, { path: path.join(prefix, 'bin', minor) }));

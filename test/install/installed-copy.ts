@@ -1,7 +1,7 @@
 /** Installs this checkout as a user would, and checks the installed copy. */
 import { execFile, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, lstatSync, mkdirSync, readdirSync, realpathSync } from 'node:fs';
+import { cpSync, existsSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
@@ -56,11 +56,12 @@ export function commitSources(folder: string): string {
 export const filesIn = (folder: string): readonly string[] =>
   readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((file) => file.replaceAll(path.sep, '/'));
 
-/** The space that a folder takes on disk. */
+/** The space that a folder takes on disk. Links to folders are not followed. */
 export const diskBytes = (folder: string): number =>
-  filesIn(realpathSync(folder)).reduce((sum, file) => {
-    const { size, blocks } = lstatSync(path.join(folder, file));
-    return sum + Math.max(size, blocks * 512);
+  readdirSync(folder, { withFileTypes: true }).reduce((sum, entry) => {
+    const file = path.join(folder, entry.name);
+    const { size, blocks } = lstatSync(file);
+    return sum + Math.max(size, blocks * 512) + (entry.isDirectory() ? diskBytes(file) : 0);
   }, 0);
 
 /** Opens a dashboard's link and loads the page with its script. */

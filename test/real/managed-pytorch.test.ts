@@ -1,6 +1,6 @@
 /**
  * The installer with the real uv, whose wheel comes from PyPI. A local server stands in for PyPI's other packages,
- * PyTorch's and AMD's indexes and uv's Python downloads, and its wheels hold a few lines each. Needs Python 3.14.
+ * PyTorch's and AMD's indexes and uv's Python downloads, and its wheels hold a few lines each. Needs Python 3.15.
  */
 
 import { execFileSync, spawn } from 'node:child_process';
@@ -178,7 +178,9 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
 
   it("installs the kernels for an AMD card's target", async () => {
     const { server, environment, install } = await setUp();
-    const { builds } = chooseBuilds([{ vendor: 'amd', name: 'RX 9070', gfxTarget: 'gfx1201', integrated: false }]);
+    const chosen = chooseBuilds([{ vendor: 'amd', name: 'RX 9070', gfxTarget: 'gfx1201', integrated: false }]);
+    // A version for which this machine's Python suits.
+    const builds = chosen.builds.map((build) => ({ ...build, version: '9.0+rocm' }));
     const extra =
       'Provides-Extra: device-gfx1201\nRequires-Dist: amd-torch-device-gfx1201; extra == "device-gfx1201"\n';
     server.files.set(...wheel('cpu', 'torch', builds[0]!.version, TENSOR, `${extra}Requires-Dist: safetensors\n`));
@@ -269,7 +271,10 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
   it('explains a failed Python download', async () => {
     const { server, install } = await setUp({ PATH: '' });
     await expect(install()).rejects.toThrow(/Could not download Python: .*404.*UV_PYTHON_INSTALL_MIRROR/);
-    expect(server.requests.at(-1)!.url).toMatch(/^\/python\/\d+\/cpython-3\.13\./);
+    expect(server.requests.at(-1)!.url).toMatch(/^\/python\/\d+\/cpython-3\.15\./);
+    server.files.set(...wheel('cpu', 'torch', '2.14.1', TENSOR));
+    await expect(install([{ ...CPU, version: '2.14.1' }])).rejects.toThrow('Install Python 3.14');
+    expect(server.requests.at(-1)!.url).toMatch(/^\/python\/\d+\/cpython-3\.14\./);
   });
 
   it('downloads a Python on a machine that has none', async () => {

@@ -77,7 +77,7 @@ export const MIN_PYTHON = 14;
 
 /** The newest minor version of Python 3 for which a build has wheels. */
 export const maxPythonFor = ({ version }: Pick<Build, 'version'>): number =>
-  Number(version.split('.')[1]) >= 15 ? 15 : MIN_PYTHON;
+  version.localeCompare('2.15', 'en', { numeric: true }) >= 0 ? 15 : MIN_PYTHON;
 
 const PYTORCH_INDEX = 'https://download.pytorch.org/whl';
 const AMD_INDEX = 'https://stable.repo.amd.com/rocm/whl-next';

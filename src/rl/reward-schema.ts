@@ -60,30 +60,52 @@ export function schemaProblem(schema: unknown): string | undefined {
   if (issue !== undefined) return `it is not a JSON Schema (at /${issue.path.join('/')}: ${issue.message})`;
   const root = withoutDraft(schema);
   const validator = new Validator(root, { defaultDraft: draftOf(schema) });
-  const isDefined = (part: SchemaObject): boolean =>
-    // The validator throws for an object that is data, such as a `default`.
-    orUndefined(() => validator.resolve(part.$ref!, part) !== undefined) ?? true;
-  const broken = referencesIn(root).find((part) => !isDefined(part));
-  return broken && `its $ref ${broken.$ref} is not defined in the schema`;
+  const parts = partsOf(root);
+  const broken = parts.find((part) => part.$ref !== undefined && validator.resolve(part.$ref, part) === undefined);
+  if (broken !== undefined) return `its $ref ${broken.$ref} is not defined in the schema`;
+  const bounds = parts.flatMap(exclusiveBoundsOf).map((bound) => typeof bound);
+  if (bounds.includes('boolean') && (bounds.includes('number') || draftOf(schema) !== '4'))
+    return 'it mixes keywords of later drafts with exclusive bounds of true or false; give those as numbers';
+  const isEndless = orUndefined(() => parts.map((part) => validator.validateAt(null, part))) === undefined;
+  return isEndless ? 'its references form a cycle' : undefined;
 }
 
-function referencesIn(value: unknown): readonly SchemaObject[] {
+const DATA_KEYWORDS = new Set(
+  'const enum default example examples discriminator $vocabulary dependentRequired'.split(' '),
+);
+const NAMED_SCHEMAS = new Set(
+  'properties patternProperties $defs definitions dependentSchemas dependencies'.split(' '),
+);
+
+/** A schema and all its subschemas. */
+function partsOf(value: unknown): readonly SchemaObject[] {
+  if (Array.isArray(value)) return value.flatMap(partsOf);
   if (typeof value !== 'object' || value === null) return [];
-  const own = typeof (value as SchemaObject).$ref === 'string' ? [value as SchemaObject] : [];
-  return [...own, ...Object.values(value).flatMap(referencesIn)];
+  const inner = Object.entries(value).flatMap(([key, each]) =>
+    DATA_KEYWORDS.has(key) || key.startsWith('x-') ? [] : partsOf(NAMED_SCHEMAS.has(key) ? Object.values(each) : each),
+  );
+  return [value, ...inner];
 }
+
+const exclusiveBoundsOf = (part: SchemaObject): readonly unknown[] =>
+  [part.exclusiveMinimum, part.exclusiveMaximum].filter((bound) => bound !== undefined);
 
 /** The validator ignores the keywords of other drafts, so a keyword overrides the draft that the schema declares. */
 function draftOf(schema: SchemaObject): SchemaDraft {
-  const [text, declared = ''] = [JSON.stringify(schema), schema.$schema];
-  const uses = (keywords: string): boolean => keywords.split(' ').some((name) => text.includes(`"${name}":`));
+  const parts = partsOf(schema);
+  const used = new Set(parts.flatMap(Object.keys));
+  const uses = (keywords: string): boolean => keywords.split(' ').some((name) => used.has(name));
+  const bounds = parts.flatMap(exclusiveBoundsOf);
+  const hasFlags = bounds.some((bound) => typeof bound === 'boolean');
+  const declared = hasFlags ? 'draft-04' : (schema.$schema ?? '');
   const isOld =
     /draft-0?[467]/.test(declared) &&
     !uses('dependentRequired dependentSchemas unevaluatedItems unevaluatedProperties minContains maxContains $anchor');
   if (uses('prefixItems')) return '2020-12';
   if (uses('$recursiveRef') || (uses('additionalItems') && !isOld)) return '2019-09';
   if (!isOld) return '2020-12';
-  return /draft-0?4/.test(declared) && !uses('const if contains propertyNames') ? '4' : '7';
+  const isLater = uses('const if contains propertyNames') || (bounds.length > 0 && !hasFlags);
+  return /draft-0?4/.test(declared) && !isLater ? '4' : '7';
 }
 
 const withoutDraft = ({ $schema: _, ...schema }: SchemaObject): SchemaObject => schema;

@@ -82,6 +82,8 @@ test.each([
   ['json', '{"required": "age"}', /at \/required/],
   ['json', '{"properties": {"age": "number"}}', /at \/properties\/age/],
   ['json', '{"items": {"pattern": "("}}', /Invalid regular expression/],
+  ['json', '{"$ref": "#"}', /references form a cycle/],
+  ['json', '{"const": 1, "minimum": 0, "exclusiveMinimum": true}', /give those as numbers/],
   ['json', '{"$ref": "#/a"}', /#\/a is not defined/],
   ['json', '{"items": {"$ref": "#/$defs/a"}}', /#\/\$defs\/a is not defined/],
 ])('%s refuses the answer %s', (reward, answer, problem) => {
@@ -94,6 +96,9 @@ test.each([
   [{ $recursiveAnchor: true, type: 'array', items: { $recursiveRef: '#' } }, [[]], [1]],
   [{ ...draft(4), const: 1 }, 1, 2],
   [{ ...draft(4), minimum: 1, exclusiveMinimum: true }, 2, 1],
+  [{ properties: { contains: {}, n: { minimum: 0, exclusiveMinimum: true } } }, { n: 0.5 }, { n: 0 }],
+  [{ ...draft(4), exclusiveMinimum: 3 }, 4, 2],
+  [{ type: 'array', items: { $ref: '#' } }, [[]], [1]],
   [{ ...draft(6), type: 'string' }, 'a', 1],
   [{ ...draft(7), prefixItems: [{ type: 'string' }] }, ['a'], [1]],
   [{ ...draft(7), dependentRequired: { a: ['b'] } }, { a: 1, b: 1 }, { a: 1 }],

@@ -1,4 +1,7 @@
-import { describe, expect, it } from 'vitest';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { benchmarkReport, trainingFindings } from '../../src/cli/doctor/benchmark-report.ts';
 import { checkEngines } from '../../src/cli/doctor/engine-findings.ts';
 import { benchmarkTraining, progressReporter, trainingRates } from '../../src/cli/doctor/training-benchmark.ts';
@@ -96,4 +99,16 @@ it('names HELIOTROPE_PYTHON as the cause if its file does not exist', async () =
     ok: false,
     fix: expect.stringContaining('HELIOTROPE_PYTHON'),
   });
+});
+
+it.skipIf(process.platform === 'win32').each([
+  ['3.11.2', false],
+  ['3.15.1', true],
+])('says whether Python %s is new enough', async (version, ok) => {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-doctor-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const python = path.join(folder, 'python');
+  writeFileSync(python, `#!/bin/sh\necho Python ${version}\n`, { mode: 0o755 });
+  const { findings } = await checkEngines({ ...process.env, HELIOTROPE_PYTHON: python }, AbortSignal.abort());
+  expect(findings.find(({ name }) => name === 'PyTorch')).toMatchObject({ ok });
 });

@@ -1,7 +1,9 @@
+import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
+import { MIN_PYTHON } from '../../accelerator/install/builds.ts';
 import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
@@ -10,6 +12,12 @@ const FIX =
   'Update the graphics driver. For PyTorch, run `heliotrope pytorch install`, or `repair` if it is installed. Until then, islands use the engine below.';
 const MISSING_PYTHON_FIX = 'Correct or unset HELIOTROPE_PYTHON.';
 const TIMEOUT_FIX = 'Close other programs, and run `heliotrope doctor` without --benchmark, which waits longer.';
+
+function versionProblem(python: string): string | undefined {
+  const { stdout } = spawnSync(python, ['--version'], { encoding: 'utf8', timeout: 10_000, windowsHide: true });
+  const [version, minor] = /^Python 3\.(\d+)/.exec(stdout ?? '') ?? [];
+  return Number(minor) < MIN_PYTHON ? `is ${version}, but 3.${MIN_PYTHON} or later is needed` : undefined;
+}
 
 /**
  * The GPUs and the PyTorch that were found, the result of each self-test, and the engine that `join` would choose.
@@ -31,10 +39,11 @@ export async function checkEngines(
   const found = build === undefined ? pytorch?.python : `${build.version}, ${build.label}`;
   // A name without a folder is looked up on the PATH, by the self-test.
   const isMissing = pytorch?.source === 'own' && path.isAbsolute(pytorch.python) && !existsSync(pytorch.python);
-  const fix = isMissing ? MISSING_PYTHON_FIX : FIX;
+  const problem = isMissing ? 'does not exist' : pytorch?.source === 'own' ? versionProblem(pytorch.python) : undefined;
+  const fix = problem === undefined ? FIX : MISSING_PYTHON_FIX;
   findings.push(
-    isMissing
-      ? { name: 'PyTorch', ok: false, found: `${found} does not exist`, fix }
+    problem !== undefined
+      ? { name: 'PyTorch', ok: false, found: `${found} ${problem}`, fix }
       : { name: 'PyTorch', ok: true, found: found ?? 'not installed' },
   );
   const note = (sentence: string, ok = true): void =>

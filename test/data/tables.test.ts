@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { describe, expect, it } from 'vitest';
+import { timeUnits } from '../../src/data/parquet.ts';
 import { reportTable } from '../../src/data/tables/column-report.ts';
 import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts';
 import type { TableRequest } from '../../src/data/tables/infer-layout.ts';
@@ -125,6 +126,22 @@ describe('columns', () => {
       names: ['day'],
       features: [2, 10],
     });
+  });
+
+  it('of durations in Parquet files are reported with their unit', async () => {
+    const columnData = [
+      { name: 'wait', data: [5n, 9n] },
+      { name: 'count', data: [1n, 2n] },
+    ];
+    const columns = [
+      { field_name: 'wait', numpy_type: 'timedelta64[ns]' },
+      { field_name: 'count', numpy_type: 'int64' },
+    ];
+    const kvMetadata = [{ key: 'pandas', value: JSON.stringify({ columns }) }];
+    expect(await timeUnits(file(new Uint8Array(parquetWriteBuffer({ columnData, kvMetadata }))))).toEqual([
+      ['wait', 'ns'],
+    ]);
+    expect(await timeUnits(file(new Uint8Array(parquetWriteBuffer({ columnData }))))).toEqual([]);
   });
 
   it('with many categories keep the 256 most frequent', async () => {

@@ -12,7 +12,7 @@ import {
 import { readTableFile, tableMemoryBytes } from '../../formats/table-file.ts';
 import { binaryFormatOf } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
-import { parquetRows, parquetShape } from '../parquet.ts';
+import { parquetRows, parquetShape, timeUnits } from '../parquet.ts';
 
 /** One file of a table, in any format, as columns of cells that are not yet interpreted. */
 export interface TablePart
@@ -98,7 +98,10 @@ async function parquetPart(file: string, options: TableOptions): Promise<TablePa
       source,
       header,
       unnamed: [],
-      notices: [],
+      notices: (await timeUnits(file)).map(
+        ([name, unit]) =>
+          `Column ${name} is read as plain numbers of ${unit}. Use this unit in all files, or the results will be wrong.`,
+      ),
       rowCount: rows.length,
       column: (name) => column(header[find(name)]),
       where: (row) => `${file}, row ${row + 1}`,

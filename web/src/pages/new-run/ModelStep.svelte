@@ -49,7 +49,7 @@
     <Cards label="Model size" options={SIZES} bind:value={entries.size} />
     <p class="small muted">A Llama model with its own tokenizer, trained from scratch on plain text.</p>
   {:else}
-    <Cards label="Base model" options={bases} bind:value={entries[baseKey]} --card-width="16rem" />
+    <div class="bases"><Cards label="Base model" options={bases} bind:value={entries[baseKey]} /></div>
     {#if entries[baseKey] === ''}
       <label class="other">
         Model name or URL
@@ -67,6 +67,10 @@
 <FieldError problem={form.problemAt('model')} />
 
 <style>
+  .bases {
+    display: contents;
+    --card-width: 16rem;
+  }
   .other {
     display: grid;
     gap: var(--s1);

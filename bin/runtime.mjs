@@ -111,15 +111,21 @@ export async function installNode(options = {}) {
       if (spawnSync(path.join(folder, NODE_BINARY), ['--version']).status !== 0)
         throw new Error(`${nodePackage(process.platform, process.arch)} does not run on this system${LIBRARY_HINT}`);
     });
-    const folder = path.resolve(findNode(), '../..');
-    const former = path.join(folder, '..', FORMER_NODE_FOLDER);
-    if (!existsSync(former)) symlinkSync(folder, former, 'junction');
+    linkFormerFolder();
   } catch (cause) {
     throw new Error(
       `Heliotrope needs Node 26 and could not install it: ${cause.message}.\n` +
         'Check the connection to the npm registry, or install Node 26 yourself, and run this again.',
       { cause },
     );
+  }
+}
+
+function linkFormerFolder() {
+  try {
+    symlinkSync(NODE_FOLDER, path.resolve(findNode(), '../../..', FORMER_NODE_FOLDER), 'junction');
+  } catch {
+    // The folder exists, or the file system has no links. Node itself is installed.
   }
 }
 

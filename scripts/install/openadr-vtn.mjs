@@ -6,11 +6,11 @@
  * Usage: node scripts/install/openadr-vtn.mjs     exit status 0 when the server is installed
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { findPostgres } from './postgres.mjs';
 
-const CRATE = 'openleadr-vtn@0.2.8';
+const [CRATE, VERSION] = ['openleadr-vtn', '0.2.8'];
 const folder = path.resolve(import.meta.dirname, '../../.heliotrope/openadr-vtn');
 const program = path.join(folder, 'bin', process.platform === 'win32' ? 'openleadr-vtn.exe' : 'openleadr-vtn');
 
@@ -25,16 +25,30 @@ export const findVtnPostgres = () =>
     return Number(/\d+/.exec(stdout ?? '')?.[0]) >= 16;
   });
 
+/** As a dependency, because `cargo install` uses the crate's lock file, whose versions a registry mirror may lack. */
+function build() {
+  const project = path.join(folder, 'build');
+  const manifest = [
+    'package = { name = "build", edition = "2024" }',
+    'lib = { path = "lib.rs" }',
+    `dependencies.${CRATE} = { version = "=${VERSION}", default-features = false, features = ["postgres", "internal-oauth"] }`,
+  ];
+  mkdirSync(project, { recursive: true });
+  writeFileSync(path.join(project, 'Cargo.toml'), manifest.join('\n'));
+  writeFileSync(path.join(project, 'lib.rs'), '');
+  const { status } = spawnSync('cargo', ['build', '--package', CRATE, '--target-dir', 'target'], {
+    cwd: project,
+    stdio: 'inherit',
+    // SQLX_OFFLINE checks the SQL against the schema that the crate ships, instead of a running database.
+    env: { ...process.env, SQLX_OFFLINE: 'true', CARGO_PROFILE_DEV_DEBUG: 'false', CARGO_INCREMENTAL: '0' },
+  });
+  if (status !== 0) return;
+  cpSync(path.join(project, 'target/debug', path.basename(program)), program);
+  rmSync(project, { recursive: true });
+}
+
 if (import.meta.main ?? process.argv[1] === import.meta.filename) {
-  if (findVtn() === undefined) {
-    // Not --locked: the crate's lock file names dependency versions that a registry mirror may lack.
-    const features = ['--no-default-features', '--features', 'postgres,internal-oauth'];
-    spawnSync('cargo', ['install', CRATE, '--debug', '--root', folder, ...features], {
-      stdio: 'inherit',
-      // SQLX_OFFLINE checks the SQL against the schema that the crate ships, instead of a running database.
-      env: { ...process.env, SQLX_OFFLINE: 'true', CARGO_PROFILE_DEV_DEBUG: 'false', CARGO_INCREMENTAL: '0' },
-    });
-  }
+  if (findVtn() === undefined) build();
   if (findVtnPostgres() === undefined) {
     const where = ['--prefix', path.join(folder, 'postgres'), '--override-channels', '--channel', 'conda-forge'];
     spawnSync('micromamba', ['create', '--yes', '--quiet', ...where, 'postgresql=17'], { stdio: 'inherit' });

@@ -1,15 +1,16 @@
 /**
- * Installs torchtitan from PyPI into `.heliotrope/torchtitan`, beside the PyTorch of `.heliotrope/python`.
+ * Installs torchtitan from PyPI into `.heliotrope/torchtitan`, beside the PyTorch of
+ * `.heliotrope/oldest-python`. Its dependency `grain` has no wheel for Python 3.15.
  *
  * Usage: node scripts/install/torchtitan.mjs     installs it if it is missing; exit status 0 when it is available
  */
 import { installBeside } from './beside-pytorch.mjs';
-import { PYTHON } from './python.mjs';
-import { installPyTorch } from './pytorch.mjs';
+import { installOldestPython } from './oldest-python.mjs';
 
-/** What its trainer imports. Its other requirements add GPU kernels and Weights & Biases, and downgrade `datasets`. */
+/** What its trainer imports. Its other requirements add GPU kernels and Weights & Biases. */
 const REQUIREMENTS = [
   'attn-gym==0.0.17',
+  'datasets',
   'einops',
   'grain==0.2.18',
   'httpx==0.28.1',
@@ -22,9 +23,6 @@ const REQUIREMENTS = [
 
 /** @returns {string} a Python that has torchtitan */
 export const installTorchtitan = () =>
-  installBeside('torchtitan', PYTHON, REQUIREMENTS, ['--no-deps', 'torchtitan==0.4.0']);
+  installBeside('torchtitan', installOldestPython(), REQUIREMENTS, ['--no-deps', 'torchtitan==0.4.0']);
 
-if (import.meta.main) {
-  if (installPyTorch()) console.log(`torchtitan: ${installTorchtitan()}`);
-  else process.exitCode = 1;
-}
+if (import.meta.main) console.log(`torchtitan: ${installTorchtitan()}`);

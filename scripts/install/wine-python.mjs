@@ -10,7 +10,8 @@ import path from 'node:path';
 
 const FOLDER = path.resolve(import.meta.dirname, '../../.heliotrope/wine-python');
 const STAMP = path.join(FOLDER, 'installed');
-const VERSION = '3.15';
+/** conda-forge has no later one for Windows. */
+const VERSION = '3.14';
 // pip evaluates environment markers for Linux, so it misses colorama, and would add CUDA libraries to PyTorch.
 const PACKAGES = ['numpy', 'websockets', 'cryptography', 'safetensors', 'pytest', 'colorama'];
 const TORCH_NEEDS = ['filelock', 'fsspec', 'jinja2', 'networkx', 'sympy', 'typing-extensions'];

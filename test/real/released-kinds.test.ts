@@ -7,6 +7,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { installOldestPython } from '../../scripts/install/oldest-python.mjs';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
@@ -24,6 +25,9 @@ const VERSIONS = RELEASES.filter(({ protocol }) => protocol >= OLDEST_PROTOCOL).
 
 const checkoutOf = (version: string): string =>
   version === CURRENT ? ROOT : checkOut(RELEASES.find((release) => release.version === version)!.commit);
+
+/** The islands of 0.4.0 to 0.6.0 call `sqlite3.connect` in a way that Python 3.15 refuses. */
+const pythonOf = (version: string): string => (version === CURRENT ? PYTHON! : installOldestPython());
 
 interface Island {
   readonly name: string;
@@ -293,7 +297,7 @@ function machines() {
     },
     python(version: string, name: string, args: readonly string[]): Promise<unknown> {
       const env = { ...process.env, ...environmentOf(version, name) };
-      const started = promisify(execFile)(PYTHON!, args, { cwd: folder, env });
+      const started = promisify(execFile)(pythonOf(version), args, { cwd: folder, env });
       onTestFinished(() => void started.child.kill('SIGKILL'));
       return started;
     },
@@ -346,7 +350,7 @@ describe.each(KINDS)('$kind', (kind) => {
       const args = ['join', link, '--name', name, '--state', name, '--threads', '1'];
       if (kind.hasPrivateData) args.push('--data', `${name}.csv`);
       if (program === 'python') return python(version, name, ['-m', 'heliotrope', ...args]);
-      return start(version, name, args, kind.needsPyTorch && { HELIOTROPE_PYTHON: PYTHON }).succeeds();
+      return start(version, name, args, kind.needsPyTorch && { HELIOTROPE_PYTHON: pythonOf(version) }).succeeds();
     }
     await Promise.all([...[host, ...relays.values()].map((each) => each.succeeds()), ...islands.map(join)]);
 

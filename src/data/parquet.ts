@@ -10,9 +10,9 @@ import {
   type RowGroup,
   type SchemaTree,
 } from 'hyparquet';
-import { z } from 'zod';
-import { tryParseJson } from '../util/attempt.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { lazyPackage } from '../util/lazy-package.ts';
+import { durationUnits } from './arrow-durations.ts';
 import { DataError } from './data-keys.ts';
 import { JSON_PARSERS, rowJson } from './parquet-json.ts';
 
@@ -121,21 +121,19 @@ export async function parquetShape(file: string): Promise<{ readonly columns: st
   return { columns, rowCount: Number(metadata.num_rows) };
 }
 
-const pandasSchema = z.object({ columns: z.array(z.object({ field_name: z.string(), numpy_type: z.string() })) });
-
 /** The columns of durations or times of day, which are read as plain numbers, with the unit of each. */
 export async function timeUnits(file: string): Promise<readonly (readonly [column: string, unit: string])[]> {
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
-  // Parquet has no type for durations, so pandas notes it in the footer.
-  const noted = metadata.key_value_metadata?.find(({ key }) => key === 'pandas')?.value ?? '';
-  const { columns = [] } = pandasSchema.safeParse(tryParseJson(noted)).data ?? {};
-  return parquetSchema(metadata).children.flatMap(({ element: { name, logical_type: type } }) => {
-    const numpyType = columns.find(({ field_name }) => field_name === name)?.numpy_type ?? '';
-    const unit = type?.type === 'TIME' ? TIME_UNITS[type.unit] : /^timedelta64\[(\w+)\]$/.exec(numpyType)?.[1];
+  const arrowSchema = metadata.key_value_metadata?.find(({ key }) => key === 'ARROW:schema')?.value ?? '';
+  const durations = orUndefined(() => durationUnits(arrowSchema));
+  return parquetSchema(metadata).children.flatMap(({ element: { name, logical_type: type, converted_type } }) => {
+    const unit = TIME_UNITS.get(type?.type === 'TIME' ? `TIME_${type.unit}` : converted_type) ?? durations?.get(name);
     return unit === undefined ? [] : [[name, unit] as const];
   });
 }
-const TIME_UNITS = { MILLIS: 'ms', MICROS: 'us', NANOS: 'ns' } as const;
+const TIME_UNITS = new Map<string | undefined, string>(
+  Object.entries({ TIME_MILLIS: 'ms', TIME_MICROS: 'us', TIME_NANOS: 'ns' }),
+);
 
 /** The columns that hold single-precision numbers, at any depth. @throws Error when the file is not Parquet */
 export async function singlePrecisionColumns(file: string): Promise<readonly string[]> {

@@ -1,6 +1,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import type { SchemaElement } from 'hyparquet';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { describe, expect, it } from 'vitest';
 import { timeUnits } from '../../src/data/parquet.ts';
@@ -128,20 +129,33 @@ describe('columns', () => {
     });
   });
 
-  it('of durations in Parquet files are reported with their unit', async () => {
-    const columnData = [
-      { name: 'wait', data: [5n, 9n] },
-      { name: 'count', data: [1n, 2n] },
+  // The value of ARROW:schema in files that these libraries wrote. pyarrow's durations are named after their units.
+  const PYARROW_27 =
+    '/////wgBAAAQAAAAAAAKAAwABgAFAAgACgAAAAABBAAMAAAACAAIAAAABAAIAAAABAAAAAQAAACcAAAAXAAAADAAAAAEAAAAhP///wAAARIQAAAAFAAAAAQAAAAAAAAAAgAAAG5zAACy////AAADAKz///8AAAESEAAAABgAAAAEAAAAAAAAAAIAAABtcwAABAAEAAQAAADU////AAABEhAAAAAYAAAABAAAAAAAAAABAAAAcwAGAAgABgAGAAAAAAAAABAAFAAIAAYABwAMAAAAEAAQAAAAAAABAhAAAAAgAAAABAAAAAAAAAAFAAAAY291bnQAAAAIAAwACAAHAAgAAAAAAAABQAAAAAAAAAA=';
+  const POLARS_2 =
+    '/////60AAAAEAAAA8v///xQAAAAEAAEAAAAKAAsACAAKAAQA+P///wwAAAAIAAgAAAAEAAIAAABAAAAABAAAALT///8oAAAAEAAAAAgAAAABAgAAAAAAAPT///9AAAAAAQAAAAgACQAEAAgABQAAAGNvdW50AAAA7P///zAAAAAgAAAAGAAAAAESAAAQABIABAAQABEACAAAAAwAAAAAAPr///8CAAYABgAEAAQAAAB3YWl0AA==';
+
+  it.each([
+    ['pyarrow', PYARROW_27, { s: 's', ms: 'ms', ns: 'ns' }],
+    ['Polars', POLARS_2, { wait: 'us' }],
+    ['a damaged schema', POLARS_2.slice(0, 60), {}],
+    ['no schema', undefined, {}],
+  ])('of durations in Parquet files are reported with their unit: %s', async (_, value, units) => {
+    const columnData = ['count', 'wait', 's', 'ms', 'ns'].map((name) => ({ name, data: [5n, 9n] }));
+    const kvMetadata = value === undefined ? [] : [{ key: 'ARROW:schema', value }];
+    const written = file(new Uint8Array(parquetWriteBuffer({ columnData, kvMetadata })));
+    expect(Object.fromEntries(await timeUnits(written))).toEqual(units);
+  });
+
+  it('of times are reported with their unit, also in the older notation that fastparquet writes', async () => {
+    const schema: SchemaElement[] = [
+      { name: 'root', num_children: 2 },
+      { name: 'old', type: 'INT64', converted_type: 'TIME_MICROS' },
+      { name: 'new', type: 'INT64', logical_type: { type: 'TIME', unit: 'NANOS', isAdjustedToUTC: false } },
     ];
-    const columns = [
-      { field_name: 'wait', numpy_type: 'timedelta64[ns]' },
-      { field_name: 'count', numpy_type: 'int64' },
-    ];
-    const kvMetadata = [{ key: 'pandas', value: JSON.stringify({ columns }) }];
-    expect(await timeUnits(file(new Uint8Array(parquetWriteBuffer({ columnData, kvMetadata }))))).toEqual([
-      ['wait', 'ns'],
-    ]);
-    expect(await timeUnits(file(new Uint8Array(parquetWriteBuffer({ columnData }))))).toEqual([]);
+    const columnData = ['old', 'new'].map((name) => ({ name, data: [5n, 9n] }));
+    const written = file(new Uint8Array(parquetWriteBuffer({ columnData, schema })));
+    expect(Object.fromEntries(await timeUnits(written))).toEqual({ old: 'us', new: 'ns' });
   });
 
   it('with many categories keep the 256 most frequent', async () => {

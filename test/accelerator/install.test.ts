@@ -51,11 +51,14 @@ it.each([
   ['3.13.5', false],
   ['3.14', true],
   ['3.15.1', true],
-])('an install with Python %s can be used: %s', (version, isUsable) => {
+])('an install with Python %s can be used: %s', async (version, isUsable) => {
   const environment = emptyHome();
   const python = pretendInstalled(environment, CPU);
   writeFileSync(path.join(python, '../../pyvenv.cfg'), `home = /usr/bin\nuv = 0.13.15\nversion_info = ${version}\n`);
   expect(findManaged(environment) !== undefined).toBe(isUsable);
+  expect(await obtainPytorch([CPU], { environment, say: () => {} })).toMatchObject(
+    isUsable ? { kind: 'ready' } : { reason: expect.stringContaining('has a Python older than 3.14') },
+  );
 });
 
 describe('the plan', () => {

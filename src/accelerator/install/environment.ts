@@ -67,6 +67,14 @@ export function findManaged(environment: NodeJS.ProcessEnv): ManagedPytorch | un
   return managed !== undefined && existsSync(managed.python) && !hasOldPython(managed) ? managed : undefined;
 }
 
+/** Why no managed install serves. It completes a sentence that starts with "PyTorch". */
+export function whyMissing(environment: NodeJS.ProcessEnv): string {
+  const recorded = recordedPytorch(environment);
+  return recorded !== undefined && hasOldPython(recorded)
+    ? `must be installed again, because the installed one has a Python older than 3.${MIN_PYTHON}`
+    : 'is not installed';
+}
+
 /** `HELIOTROPE_PYTHON`, else the managed install. Starts no process. */
 export const findPytorch = (environment: NodeJS.ProcessEnv): Pytorch | undefined =>
   environment.HELIOTROPE_PYTHON ? { source: 'own', python: environment.HELIOTROPE_PYTHON } : findManaged(environment);

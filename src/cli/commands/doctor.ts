@@ -1,6 +1,7 @@
 import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
+import { whyMissing } from '../../accelerator/install/environment.ts';
 import { measureMachine } from '../../engine-choice/benchmark.ts';
 import { MACHINE } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
@@ -146,7 +147,12 @@ async function tryGpu(selection: Selection | undefined, environment: NodeJS.Proc
   const python = selection?.pytorch?.python ?? MACHINE.findPytorch(environment)?.python;
   if (python === undefined)
     return [
-      { name, ok: false, found: 'none, because PyTorch is not installed', fix: 'Run `heliotrope pytorch install`.' },
+      {
+        name,
+        ok: false,
+        found: `none, because PyTorch ${whyMissing(environment)}`,
+        fix: 'Run `heliotrope pytorch install`.',
+      },
     ];
   const choice = { kind: 'pytorch', python, device: 'cpu', ...selection?.pytorch } as const;
   const found =

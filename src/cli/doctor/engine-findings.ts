@@ -4,6 +4,7 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
 import { MIN_PYTHON } from '../../accelerator/install/builds.ts';
+import { whyMissing } from '../../accelerator/install/environment.ts';
 import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
@@ -44,7 +45,7 @@ export async function checkEngines(
   findings.push(
     problem !== undefined
       ? { name: 'PyTorch', ok: false, found: `${found} ${problem}`, fix }
-      : { name: 'PyTorch', ok: true, found: found ?? 'not installed' },
+      : { name: 'PyTorch', ok: true, found: found ?? whyMissing(environment).replace(/^is /, '') },
   );
   const note = (sentence: string, ok = true): void =>
     void findings.push({ name: 'Engine choice', ok, found: sentence, ...(ok ? {} : { fix }) });

@@ -97,6 +97,7 @@ async function addMqtt(token: string): Promise<void> {
   await listening(1883);
   const flows = '/api/config/config_entries/flow';
   const { flow_id } = await post(flows, JSON.stringify({ handler: 'mqtt' }), token);
+  await post(`${flows}/${flow_id}`, JSON.stringify({ next_step_id: 'broker' }), token);
   const broker = { broker: '127.0.0.1', other_settings: { set_client_cert: false, set_ca_cert: 'off' } };
   const result = await post(`${flows}/${flow_id}`, JSON.stringify(broker), token);
   if (result.type !== 'create_entry') throw new Error(`MQTT was not set up: ${JSON.stringify(result.errors)}`);

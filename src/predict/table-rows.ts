@@ -3,19 +3,17 @@ import { readdirSync } from 'node:fs';
 import path from 'node:path';
 import { compareNames, IMAGE_EXTENSION, isFolder } from '../data/images/listing.ts';
 import { tableInputs } from '../data/labeled/labeled-data.ts';
-import { inputCount, readCategories } from '../data/tables/encode-rows.ts';
-import { encodeNewRows, type NewRows } from '../data/tables/index.ts';
-import { labelText, MISSING, UNKNOWN } from '../data/tables/labels.ts';
-import { readNumberColumn } from '../data/tables/number-column.ts';
+import { encodeNewRows } from '../data/tables/index.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
-import { fileNotices, listed, openTable, type TablePart } from '../data/tables/table-parts.ts';
+import { fileNotices, openTable, type TablePart } from '../data/tables/table-parts.ts';
 import type { Preparation } from '../data-loading/preparation.ts';
 import { columnFinder } from '../formats/cells.ts';
-import { counted, quoted } from '../formats/problems.ts';
+import { counted } from '../formats/problems.ts';
 import type { ExamplePredictor } from '../ml/inference/predictor.ts';
 import { HelioError } from '../util/errors.ts';
 import { distinctName, type InputCell, type PredictedRow, type Predictions, taskOf } from './predictions.ts';
 import { predictInputs } from './raw-inputs.ts';
+import { rowWarnings } from './row-warnings.ts';
 
 /** Matches table file names, except hidden files and Excel's lock files (`~$…`). */
 const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
@@ -110,62 +108,4 @@ function inputCell(cell: unknown): InputCell {
   if (typeof cell === 'bigint') return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell);
   if (cell instanceof Date) return cell.toJSON();
   return JSON.stringify(cell, (_, value) => (typeof value === 'bigint' ? String(value) : value));
-}
-
-/** Standard deviations from the training mean beyond which a value is probably in another unit. */
-const FAR_DEVIATIONS = 10;
-/** The share of the training range by which a value may exceed it. Any new sample has a few values just outside. */
-const RANGE_MARGIN = 0.05;
-const MAX_WARNINGS_PER_ROW = 8;
-
-/** Which rows have values that are missing, unknown to the run, or far from its data. */
-function rowWarnings(
-  { parts, features, width }: NewRows,
-  { layout, piecewise }: Preparation & { readonly kind: 'table' },
-) {
-  const found = new Map<number, string[]>();
-  const warn = (row: number, warning: string): void => {
-    if (!found.has(row)) found.set(row, []);
-    found.get(row)!.push(warning);
-  };
-  const farColumns: string[] = [];
-  const outsideColumns: string[] = [];
-  // A classifier that levels off still predicts the class at the edge of the range.
-  const checked = layout.targets[0]?.kind !== 'category' ? piecewise?.ranges : undefined;
-  const ranges = new Map(checked?.map((range) => [range.input, range]));
-  let input = 0;
-  for (const column of layout.features) {
-    const { name } = column;
-    if (column.kind === 'category') {
-      const { cells, indexes } = readCategories(parts, column);
-      for (const [row, index] of indexes.entries()) {
-        if (index === MISSING) warn(row, `${name} is missing`);
-        if (index === UNKNOWN) warn(row, `${name} ${quoted(labelText(cells[row]))} is unknown`);
-      }
-    } else if (column.indicates === undefined) {
-      const { min = Number.NEGATIVE_INFINITY, max = Number.POSITIVE_INFINITY } = ranges.get(input) ?? {};
-      const margin = RANGE_MARGIN * (max - min);
-      let [far, outside] = [0, 0];
-      for (const [row, value] of readNumberColumn(parts, column, layout.format).values.entries()) {
-        const z = features[row * width + input]!;
-        if (Number.isNaN(value)) warn(row, `${name} is missing`);
-        else if (Math.abs(z) > FAR_DEVIATIONS) {
-          warn(row, `${name} is far from the training data`);
-          far++;
-        } else if (z < min - margin || z > max + margin) {
-          warn(row, `${name} is outside the training range`);
-          outside++;
-        }
-      }
-      if (far > 0) farColumns.push(`${name} (${counted(far, 'row')})`);
-      if (outside > 0) outsideColumns.push(`${name} (${counted(outside, 'row')})`);
-    }
-    input += inputCount(column);
-  }
-  const notice = `Values in ${listed(farColumns)} are more than ${FAR_DEVIATIONS} standard deviations from the training mean. Check their units.`;
-  const rangeNotice = `Values in ${listed(outsideColumns)} are outside the training range, where this model's predictions level off. To follow a trend beyond it, train with data.numericEncoding: standard.`;
-  return {
-    warnings: new Map([...found].map(([row, warnings]) => [row, listed(warnings, MAX_WARNINGS_PER_ROW)])),
-    notices: [...(farColumns.length === 0 ? [] : [notice]), ...(outsideColumns.length === 0 ? [] : [rangeNotice])],
-  };
 }

@@ -127,6 +127,37 @@ describe('predict on a table', () => {
     expect(stderr).toMatch(/missing values in age \(1\).*city \(1 cell, such as "Rome"\).*age \(1 row\)/s);
   });
 
+  describe('on a column of waiting times', () => {
+    const runOn = (waitOf: (i: number) => number) =>
+      runOf(
+        { model: { architecture: 'mlp', task: 'regression' }, data: { table: 'waits.csv', target: 'y' } },
+        { 'waits.csv': table('wait,y', (i) => `${waitOf(i)},${i % 17}.5`) },
+      );
+    const waits = (count: number, waitOf: (i: number) => number) =>
+      fileWith(`wait\n${Array.from({ length: count }, (_, i) => waitOf(i)).join('\n')}\n`);
+    const seconds = (i: number): number => 30 + ((i * 1_237) % 5_000);
+
+    it('accepts one short wait, zeros, and the small values of a skewed column', async () => {
+      const { folder } = await runOn(seconds);
+      for (const file of [waits(20, seconds), waits(1, () => 40), waits(20, () => 0)])
+        expect((await predicted(folder, file)).stderr).not.toContain('Check their units');
+      const skewed = await runOn((i) => (i % 20 === 7 ? 100_000 + i : 1 + (i % 9)));
+      const usual = waits(20, (i) => 1 + (i % 9));
+      expect((await predicted(skewed.folder, usual)).stderr).not.toContain('Check their units');
+    });
+
+    it('reports the file that has minutes instead of seconds', async () => {
+      const { folder } = await runOn(seconds);
+      const minutes = waits(10, (i) => seconds(i) / 60);
+      const { rows, stderr } = await predicted(folder, waits(10, seconds), minutes);
+      expect(stderr).toContain(`All values in wait (${minutes}) are below 5 % of the training mean.`);
+      expect(rows.map(({ warning }) => warning)).toEqual([
+        ...Array(10).fill(''),
+        ...Array(10).fill('wait is far from the training data'),
+      ]);
+    });
+  });
+
   it('joins several files by column name', async () => {
     const [a, b] = [fileWith('age,city\n58,Oslo\n'), fileWith('note,City,AGE\nhello,Oslo,58\n')];
     const { rows } = await predicted(people.folder, a, b);

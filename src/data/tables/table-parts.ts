@@ -100,7 +100,7 @@ async function parquetPart(file: string, options: TableOptions): Promise<TablePa
       unnamed: [],
       notices: (await timeUnits(file)).map(
         ([name, unit]) =>
-          `Column ${name} is read as plain numbers of ${unit}. Use this unit in all files, or the results will be wrong.`,
+          `Column ${name} is read as plain numbers of ${unit}. All files for training and prediction must have the same unit, or the results will be wrong.`,
       ),
       rowCount: rows.length,
       column: (name) => column(header[find(name)]),

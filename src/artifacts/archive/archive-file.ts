@@ -173,7 +173,8 @@ class Unpacking {
 function sizeOf(file: string): number {
   const stat = statSync(file, { throwIfNoEntry: false });
   if (stat?.isFile() === true) return stat.size;
-  throw new HelioError('HELIO-1005', `${file} does not exist.`, 'Pass the file that `heliotrope runs export` wrote.');
+  const problem = stat === undefined ? 'does not exist' : 'is not a file';
+  throw new HelioError('HELIO-1005', `${file} ${problem}.`, 'Pass the file that `heliotrope runs export` wrote.');
 }
 
 /** Quotes and truncates an untrusted name for a message. */

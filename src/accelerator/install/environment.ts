@@ -67,12 +67,12 @@ export function findManaged(environment: NodeJS.ProcessEnv): ManagedPytorch | un
   return managed !== undefined && existsSync(managed.python) && !hasOldPython(managed) ? managed : undefined;
 }
 
-/** Why no managed install serves. It completes a sentence that starts with "PyTorch". */
-export function whyMissing(environment: NodeJS.ProcessEnv): string {
+/** A clause that says why a recorded install is not used, if the reason is its Python. */
+export function oldPythonProblem(environment: NodeJS.ProcessEnv): string | undefined {
   const recorded = recordedPytorch(environment);
-  return recorded !== undefined && hasOldPython(recorded)
-    ? `must be installed again, because the installed one has a Python older than 3.${MIN_PYTHON}`
-    : 'is not installed';
+  return recorded && hasOldPython(recorded)
+    ? `the installed PyTorch has a Python older than 3.${MIN_PYTHON}`
+    : undefined;
 }
 
 /** `HELIOTROPE_PYTHON`, else the managed install. Starts no process. */

@@ -1,7 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { type Build, describeBuild } from './builds.ts';
-import { findPytorch, type ManagedPytorch, markInUse, type Pytorch, serves, whyMissing } from './environment.ts';
+import { findPytorch, type ManagedPytorch, markInUse, oldPythonProblem, type Pytorch, serves } from './environment.ts';
 import {
   addKernels,
   addPackages,
@@ -83,10 +83,11 @@ export async function installWithConsent(
 ): Promise<Obtained<ManagedPytorch>> {
   const [preferred] = builds;
   if (preferred === undefined) return { kind: 'unavailable', reason: 'PyTorch has no build for this system.' };
+  const problem = oldPythonProblem(options.environment);
   if (options.confirm === undefined)
     return {
       kind: 'unavailable',
-      reason: `${describeBuild(preferred)} ${whyMissing(options.environment)}, and there is no terminal to confirm its download (${downloadSize(builds)}). Pass --yes, or run \`heliotrope pytorch install\`.`,
+      reason: `${describeBuild(preferred)} ${problem ? `is needed, because ${problem}` : 'is not installed'}, and there is no terminal to confirm its download (${downloadSize(builds)}). Pass --yes, or run \`heliotrope pytorch install\`.`,
     };
   const plan = await planInstall(builds, options);
   await requireSpace(plan.build, options.environment);

@@ -1,7 +1,7 @@
 import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { whyMissing } from '../../accelerator/install/environment.ts';
+import { oldPythonProblem } from '../../accelerator/install/environment.ts';
 import { measureMachine } from '../../engine-choice/benchmark.ts';
 import { MACHINE } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
@@ -150,7 +150,7 @@ async function tryGpu(selection: Selection | undefined, environment: NodeJS.Proc
       {
         name,
         ok: false,
-        found: `none, because PyTorch ${whyMissing(environment)}`,
+        found: `none, because ${oldPythonProblem(environment) ?? 'PyTorch is not installed'}`,
         fix: 'Run `heliotrope pytorch install`.',
       },
     ];

@@ -4,7 +4,7 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
 import { MIN_PYTHON } from '../../accelerator/install/builds.ts';
-import { whyMissing } from '../../accelerator/install/environment.ts';
+import { oldPythonProblem } from '../../accelerator/install/environment.ts';
 import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
@@ -12,6 +12,7 @@ import type { Finding } from './finding.ts';
 const FIX =
   'Update the graphics driver. For PyTorch, run `heliotrope pytorch install`, or `repair` if it is installed. Until then, islands use the engine below.';
 const MISSING_PYTHON_FIX = 'Correct or unset HELIOTROPE_PYTHON.';
+const OUTDATED_FIX = 'Run `heliotrope pytorch install`.';
 const TIMEOUT_FIX = 'Close other programs, and run `heliotrope doctor` without --benchmark, which waits longer.';
 
 function versionProblem(python: string): string | undefined {
@@ -42,11 +43,10 @@ export async function checkEngines(
   const isMissing = pytorch?.source === 'own' && path.isAbsolute(pytorch.python) && !existsSync(pytorch.python);
   const problem = isMissing ? 'does not exist' : pytorch?.source === 'own' ? versionProblem(pytorch.python) : undefined;
   const fix = problem === undefined ? FIX : MISSING_PYTHON_FIX;
-  findings.push(
-    problem !== undefined
-      ? { name: 'PyTorch', ok: false, found: `${found} ${problem}`, fix }
-      : { name: 'PyTorch', ok: true, found: found ?? whyMissing(environment).replace(/^is /, '') },
-  );
+  const outdated = pytorch === undefined ? oldPythonProblem(environment) : undefined;
+  if (problem !== undefined) findings.push({ name: 'PyTorch', ok: false, found: `${found} ${problem}`, fix });
+  else if (outdated !== undefined) findings.push({ name: 'PyTorch', ok: false, found: outdated, fix: OUTDATED_FIX });
+  else findings.push({ name: 'PyTorch', ok: true, found: found ?? 'not installed' });
   const note = (sentence: string, ok = true): void =>
     void findings.push({ name: 'Engine choice', ok, found: sentence, ...(ok ? {} : { fix }) });
   const [selection] = await selectEngine(

@@ -1,6 +1,6 @@
 /** Everything before uv runs. `test/real/managed-pytorch.test.ts` covers the rest. */
 
-import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, linkSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { PassThrough } from 'node:stream';
 import { describe, expect, it, vi } from 'vitest';
@@ -190,6 +190,14 @@ it('removes an install only when no island uses it, and keeps files that are not
   release();
   await removePytorch({ environment, say });
   expect(readdirSync(pytorchFolder(environment)).sort()).toEqual(['install.lock', 'notes.txt']);
+});
+
+it("counts the hard links in uv's cache once", async () => {
+  const environment = emptyHome({});
+  const cache = path.join(pytorchFolder(environment), 'cache');
+  writeFileAtomic(path.join(cache, 'file'), 'x'.repeat(5_000));
+  linkSync(path.join(cache, 'file'), path.join(cache, 'link'));
+  expect(await removePytorch({ environment, say })).toBe(5_000);
 });
 
 it('names a damaged lock file', async () => {

@@ -1,12 +1,13 @@
 /** Creates and removes the managed environment. `environment.ts` describes the folder. */
 
 import { randomBytes } from 'node:crypto';
-import { existsSync, lstatSync, readdirSync, realpathSync, statfsSync } from 'node:fs';
-import { readdir, rm } from 'node:fs/promises';
+import { existsSync, readdirSync, realpathSync, statfsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { orUndefined, tryParseJson } from '../../util/attempt.ts';
+import { folderBytes } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -248,17 +249,6 @@ async function withProgress(
   };
   report().catch(() => {});
   await work().finally(() => done.abort());
-}
-
-/** The total size of the files below `folder`. Files that disappear meanwhile count as empty. */
-export async function folderBytes(folder: string): Promise<number> {
-  const entries = await readdir(folder, { withFileTypes: true }).catch(() => []);
-  let total = 0;
-  for (const entry of entries) {
-    const file = path.join(folder, entry.name);
-    total += entry.isDirectory() ? await folderBytes(file) : (orUndefined(() => lstatSync(file).size) ?? 0);
-  }
-  return total;
 }
 
 /** @throws HelioError HELIO-3002 if the build does not fit, counting what an earlier attempt has downloaded */

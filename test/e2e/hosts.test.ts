@@ -148,6 +148,26 @@ describe.skipIf(findPostgres() === undefined || !HAS_S3)('hosts that share a dat
     expect(cluster.isMoving('brief')).toBe(false);
   });
 
+  it('find the run of a host that has joined since their last poll', async () => {
+    for (const [name, value] of Object.entries(blobs.environment)) vi.stubEnv(name, value);
+    const options = {
+      store: database.url,
+      blobs: 's3://runs/all',
+      runs: folder,
+      mostRuns: 1,
+      reachedAt: [],
+      say: () => {},
+    };
+    const [asking, owner] = [await Cluster.join(options), await Cluster.join(options)];
+    onTestFinished(async () => {
+      await owner.remove('new');
+      await Promise.all([asking.end(), owner.end()]).finally(() => vi.unstubAllEnvs());
+    });
+    await owner.add('new');
+    expect(await asking.whoHas('new')).toMatchObject({ host: owner.host });
+    expect(await asking.whoHas('unknown')).toBeUndefined();
+  });
+
   it('take over the runs of a host that is frozen, cut off from the database or, in the soak, killed', async () => {
     const { port } = new URL(database.url);
     const [frozen, cut] = [new Host('frozen', port), new Host('cut', String(proxy.port))];

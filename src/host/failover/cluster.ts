@@ -31,6 +31,7 @@ import {
   linesOfOthers,
   makeTables,
   type Peer,
+  peerNamed,
   releaseRun,
   removeRun,
   renameRun,
@@ -57,6 +58,13 @@ const LOOKUP_CACHE_MS = 2_000;
 const MAX_CACHED_LOOKUPS = 1_000;
 const EMPTY_SNAPSHOT: ClusterSnapshot = { peers: [], gone: [], runs: [], isOutdated: false };
 
+interface Owner {
+  /** Empty if the run has none. */
+  readonly host: string;
+  /** From the database, because a host that has just joined is in no snapshot yet. */
+  readonly peer?: Peer | undefined;
+}
+
 /** One host's view of the hosts that share a database and a blob store: the live peers and the owner of each run. */
 export class Cluster {
   /** Random ID of this process. */
@@ -79,7 +87,7 @@ export class Cluster {
   #snapshot = EMPTY_SNAPSHOT;
   readonly #joinedMs = performance.now();
   #snapshotMs = performance.now();
-  readonly #lookupCache = new Map<string, { readonly host: string; readonly untilMs: number }>();
+  readonly #lookupCache = new Map<string, Owner & { readonly untilMs: number }>();
   /** Stable IDs of runs that this host has removed, until the snapshots no longer list them. */
   readonly #removed = new Set<string>();
   #onSnapshot: (look: ClusterSnapshot) => void = () => {};
@@ -200,21 +208,24 @@ export class Cluster {
   async whoHas(called: string): Promise<Peer | undefined> {
     for (const name of new Set([called, nameIn(called)])) {
       if (this.held.has(name)) return undefined;
-      const known = this.#snapshot.runs.find((run) => run.name === name)?.host ?? (await this.#lookUp(name));
-      if (known !== '') return this.#snapshot.peers.find(({ host }) => host === known);
+      const owner: Owner = this.#snapshot.runs.find((run) => run.name === name) ?? (await this.#lookUp(name));
+      if (owner.host === '') continue;
+      const { peers, gone } = this.#snapshot;
+      return peers.find(({ host }) => host === owner.host) ?? (gone.includes(owner.host) ? undefined : owner.peer);
     }
     return undefined;
   }
 
-  /** Looks up the owner of a finished or unknown run. Results are cached briefly to protect the database. */
-  async #lookUp(name: string): Promise<string> {
+  /** Looks up the owner of a new, finished or unknown run. Results are cached briefly to protect the database. */
+  async #lookUp(name: string): Promise<Owner> {
     const nowMs = performance.now();
     const before = this.#lookupCache.get(name);
-    if (before !== undefined && nowMs < before.untilMs) return before.host;
+    if (before !== undefined && nowMs < before.untilMs) return before;
     const host = (await runNamed(this.ask, name))?.host ?? '';
+    const peer = host === '' || host === this.host ? undefined : await peerNamed(this.ask, host);
     if (this.#lookupCache.size >= MAX_CACHED_LOOKUPS) this.#lookupCache.clear();
-    this.#lookupCache.set(name, { host, untilMs: nowMs + LOOKUP_CACHE_MS });
-    return host;
+    this.#lookupCache.set(name, { host, peer, untilMs: nowMs + LOOKUP_CACHE_MS });
+    return { host, peer };
   }
 
   /** Whether a run is unfinished and not owned here, as during a failover. @param called its name or identity */

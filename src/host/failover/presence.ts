@@ -1,7 +1,7 @@
 import { SCHEMA_VERSION } from '../../coordinator/store/migrations.ts';
 import { HOST_HEARTBEAT_MS, HostFailureDetector, type HostHeartbeat } from './failure-detector.ts';
 import { Statements } from './sql-connection.ts';
-import { type HostInfo, hostInfoSchema, type Peer, type SharedRun, type SqlQuery, unfinishedRuns } from './tables.ts';
+import { type HostInfo, type Peer, peerIn, type SharedRun, type SqlQuery, unfinishedRuns } from './tables.ts';
 
 /** Heartbeats stop when the main thread has been blocked for this long, so that another host takes over. */
 const HANG_TIMEOUT_MS = 60_000;
@@ -111,10 +111,7 @@ export class Presence {
     for (const { host, is_old } of rows)
       if (is_old === true && gone.has(String(host)))
         await ask('DELETE FROM helio_hosts WHERE host = $1', [host as string]);
-    const peers = rows.flatMap(({ host, told }): Peer[] => {
-      const { data } = hostInfoSchema.safeParse(JSON.parse(String(told)));
-      return data === undefined || gone.has(String(host)) ? [] : [{ host: String(host), ...data }];
-    });
+    const peers = rows.flatMap((row) => peerIn(row) ?? []).filter(({ host }) => !gone.has(host));
     const isOutdated = Number(own?.tables) > SCHEMA_VERSION;
     this.#onSnapshot({ peers, gone: [...gone, ...new Set(left)], runs, isOutdated });
   }

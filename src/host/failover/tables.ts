@@ -45,6 +45,15 @@ export interface Peer extends HostInfo {
   readonly host: string;
 }
 
+/** Undefined for a row of `helio_hosts` that does not parse, which a newer version wrote. */
+export function peerIn({ host, told }: Row): Peer | undefined {
+  const { data } = hostInfoSchema.safeParse(JSON.parse(String(told)));
+  return data && { host: String(host), ...data };
+}
+
+export const peerNamed = async (ask: SqlQuery, host: string): Promise<Peer | undefined> =>
+  (await ask('SELECT host, told FROM helio_hosts WHERE host = $1', [host])).map(peerIn)[0];
+
 export interface SharedRun {
   readonly name: string;
   /** Stable ID under which the run's files are stored. The name can change. */

@@ -127,7 +127,10 @@ it.runIf(IS_SOAK)(
     expect(trials[1]).toMatchObject({ state: 'stopped', status: { reason: 'pruned' }, hasModel: true });
     expect(trials[1]!.step).toBeLessThan(800);
     const winner = trials.find((trial) => trial.id === best)!;
-    expect(winner.validationLoss).toBe(Math.min(...trials.map(({ validationLoss }) => validationLoss!)));
+    // As docs/guides/jobs.md says. A pruned trial can have a lower loss, because this short text is soon overfitted.
+    const succeeded = trials.filter(({ state }) => state === 'succeeded');
+    expect(winner.validationLoss).toBe(Math.min(...succeeded.map(({ validationLoss }) => validationLoss!)));
+    expect(winner.validationLoss).toBeLessThan(trials[1]!.validationLoss!);
     expect([budgetMicro, await balance()]).toEqual([3e6, 10e6 - spentMicro]);
     expect((await provider.client.mine()).funds.availableMicro).toBe(spentMicro);
 

@@ -93,6 +93,26 @@ it('counts the merged steps of all islands, and not those of an island that was 
   expect(lines.at(-1)).toMatch(/ step 23 of 60 \(38 %\) · validation loss 0\.00015 at step 23\n$/);
 });
 
+it('ends the log at 100 % when the last step merges several fragments', () => {
+  const lines: string[] = [];
+  const out = { write: (text: string) => lines.push(text) };
+  const length = { steps: 20, fromStep: 0, unit: 'tokens', work: { steps: 0, plannedSteps: 20 } } as const;
+  const display = new ProgressDisplay(out as never, length, {});
+  display.begin(length, 'progress');
+  for (const [fragment, mergedSteps] of [15, 20].entries())
+    display.take({
+      kind: 'merge',
+      fragment,
+      version: 2,
+      runStep: 20,
+      contributions: [],
+      missing: [],
+      mergedSteps,
+      atS: 1,
+    });
+  expect(lines.at(-1)).toContain('step 20 of 20 (100 %)');
+});
+
 describe('redirected output within one long round', () => {
   /** The times at which a line is printed, for one step every ten seconds. */
   function printedAtS(steps: number): number[] {

@@ -186,7 +186,9 @@ export class ProgressDisplay {
     const { totalSteps } = this.#view;
     const between = isEndless(totalSteps) ? ENDLESS_TABLE_STEPS : totalSteps / (this.#isBrief ? 10 : 20);
     if (record.kind !== 'merge' || record.runStep - this.#printedStep < between) return;
-    this.#printedStep = record.runStep;
+    // At the last step, each fragment is merged in turn, and only the last of them completes the progress.
+    const awaitsFragments = this.#isBrief && record.runStep >= totalSteps && progressFraction(this.#progress) !== 1;
+    if (!awaitsFragments) this.#printedStep = record.runStep;
     if (this.#isBrief) this.say(this.#headline(false));
     else for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
   }

@@ -22,10 +22,10 @@ const MAX_FALSE_ALARM_PROBABILITY = 1e-3;
  * distribution, so a skewed column needs more rows. Zero is the same in every unit.
  */
 function areTooSmall(values: Float64Array, mean: number, deviation: number): boolean {
-  const telling = values.filter((value) => value !== 0 && !Number.isNaN(value));
-  if (telling.some((value) => Math.abs(value) >= SMALL_SHARE * Math.abs(mean))) return false;
+  const nonzero = values.filter((value) => value !== 0 && !Number.isNaN(value));
+  if (nonzero.some((value) => Math.abs(value) >= SMALL_SHARE * Math.abs(mean))) return false;
   const probability = deviation ** 2 / (deviation ** 2 + ((1 - SMALL_SHARE) * mean) ** 2);
-  return probability ** telling.length < MAX_FALSE_ALARM_PROBABILITY;
+  return probability ** nonzero.length < MAX_FALSE_ALARM_PROBABILITY;
 }
 
 /** Which rows have values that are missing, unknown to the run, or far from its data. */

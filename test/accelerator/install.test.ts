@@ -20,6 +20,7 @@ import { obtainPytorch } from '../../src/accelerator/install/obtain.ts';
 import { describePlan, planInstall } from '../../src/accelerator/install/plan.ts';
 import { UV_VERSION, UV_WHEELS } from '../../src/accelerator/install/uv.ts';
 import { askYesNo } from '../../src/cli/common/confirm.ts';
+import { checkEngines } from '../../src/cli/doctor/engine-findings.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { emptyHome, localIndex, requireLogin } from './local-index.ts';
 import { recordedMachine } from './recorded-machine.ts';
@@ -59,6 +60,17 @@ it.each([
   expect(await obtainPytorch([CPU], { environment, say: () => {} })).toMatchObject(
     isUsable ? { kind: 'ready' } : { reason: expect.stringContaining('has a Python older than 3.14') },
   );
+});
+
+it('doctor fails an install whose Python is too old, and names the remedy', async () => {
+  const environment = emptyHome();
+  writeFileSync(path.join(pretendInstalled(environment, CPU), '../../pyvenv.cfg'), 'version_info = 3.13.5\n');
+  const { findings } = await checkEngines(environment, AbortSignal.abort());
+  expect(findings.find(({ name }) => name === 'PyTorch')).toMatchObject({
+    ok: false,
+    found: expect.stringContaining('older than 3.14'),
+    fix: expect.stringContaining('heliotrope pytorch install'),
+  });
 });
 
 describe('the plan', () => {

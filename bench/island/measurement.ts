@@ -1,7 +1,6 @@
-import { execFile } from 'node:child_process';
-import { promisify } from 'node:util';
 import { NVIDIA_QUERY, parseNvidia } from '../../src/meters/machine/nvidia.ts';
 import { findZones, powerBetween, type RaplSample, sampleZones } from '../../src/meters/machine/rapl.ts';
+import { runNvidiaSmi } from '../../src/util/nvidia-smi.ts';
 
 /** One contender's timed rounds. */
 export interface Measurement {
@@ -25,13 +24,14 @@ export class PowerSampler {
   readonly #cpuW: number[] = [];
   readonly #gpuW: number[] = [];
   #before: RaplSample | undefined;
-  #hasNvidia = true;
+  /** False during a query, and after one that listed no GPU. */
+  #mayQueryGpus = true;
   #timer: NodeJS.Timeout | undefined;
 
   start(): void {
     this.#timer ??= setInterval(() => {
       this.#sampleCpu();
-      if (this.#hasNvidia) void this.#sampleGpus();
+      if (this.#mayQueryGpus) void this.#sampleGpus();
     }, SAMPLE_EVERY_MS).unref();
   }
 
@@ -56,13 +56,11 @@ export class PowerSampler {
   }
 
   async #sampleGpus(): Promise<void> {
-    try {
-      const { stdout } = await promisify(execFile)('nvidia-smi', NVIDIA_QUERY, { timeout: 5_000 });
-      const watts = parseNvidia(stdout).flatMap(({ powerW }) => powerW ?? []);
-      if (watts.length > 0) this.#gpuW.push(sum(watts));
-    } catch {
-      this.#hasNvidia = false;
-    }
+    this.#mayQueryGpus = false;
+    const gpus = parseNvidia((await runNvidiaSmi(NVIDIA_QUERY)) ?? '');
+    this.#mayQueryGpus = gpus.length > 0;
+    const watts = gpus.flatMap(({ powerW }) => powerW ?? []);
+    if (watts.length > 0) this.#gpuW.push(sum(watts));
   }
 }
 

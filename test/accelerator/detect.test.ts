@@ -259,7 +259,7 @@ it('tells a missing program from a failed one', async () => {
   });
 });
 
-it('gives up on a program that hangs and cannot be killed', async () => {
+it('gives up on a program that hangs and cannot be killed, and starts no second one', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout'] });
   const kill = vi.spyOn(ChildProcess.prototype, 'kill').mockReturnValue(true);
   onTestFinished(() => {
@@ -268,9 +268,14 @@ it('gives up on a program that hangs and cannot be killed', async () => {
     vi.useRealTimers();
     child?.kill();
   });
-  const result = systemProbe().run(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']);
+  const hang = () => systemProbe().run(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']);
+  const result = hang();
   vi.advanceTimersByTime(30_000);
   expect(await result).toEqual({ ok: false, output: 'timed out' });
+  // A second process would wait for its own timeout.
+  const again = hang();
+  expect(vi.getTimerCount()).toBe(0);
+  expect(await again).toEqual({ ok: false, output: 'timed out' });
 });
 
 it.each([

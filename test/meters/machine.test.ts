@@ -226,6 +226,14 @@ describe('a misleading sensor', () => {
     expect((await poll(60_000)).value).toBeCloseTo(HALF_LOAD_W + 200);
   });
 
+  it('an nvidia-smi without a driver is retried only once a minute', async () => {
+    let calls = 0;
+    const poll = await started({ run: async () => `NVIDIA-SMI has failed (call ${++calls})` });
+    await poll(5_000);
+    await poll(60_000);
+    expect(calls).toBe(2);
+  });
+
   it('a discrete AMD GPU is added; an APU, whose figure includes the CPU, is not', async () => {
     files('sys/class/hwmon/hwmon0', { name: 'amdgpu', in1_input: 900, power1_input: 35_000_000 });
     files('sys/class/hwmon/hwmon1', { name: 'amdgpu', power1_average: 212_000_000 });

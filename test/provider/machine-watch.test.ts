@@ -145,6 +145,20 @@ describe('the temperature limit', () => {
     expect(reasons).toEqual(['at-work', 'at-work', 'too-hot', 'too-hot', 'at-work']);
   });
 
+  it('starts no second query while nvidia-smi is slow', async () => {
+    const answer = Promise.withResolvers<string>();
+    let [nowMs, queries] = [0, 0];
+    const run = (): Promise<string> => {
+      queries++;
+      return answer.promise;
+    };
+    const watch = new MachineWatch(() => {}, { ...thisSystem, run, monotonicMs: () => (nowMs += 10_000) });
+    const polls = [1, 2].map(() => watch.poll(policySchema.parse(settings), null));
+    answer.resolve('70\n');
+    await Promise.all(polls);
+    expect(queries).toBe(1);
+  });
+
   it("reads Linux's CPU and GPU sensors but not a disk's, and says when there is none", async () => {
     const { sample, write, state } = machine('linux', 'amd', settings);
     const sensor = (index: number, name: string): void => {

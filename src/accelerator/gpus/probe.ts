@@ -1,7 +1,9 @@
-import { execFile } from 'node:child_process';
 import { accessSync, constants, readdirSync, readFileSync } from 'node:fs';
 import { release, totalmem } from 'node:os';
 import { orUndefined } from '../../util/attempt.ts';
+import { type CommandResult, runProgram } from '../../util/run-program.ts';
+
+export type { CommandResult };
 
 /** Everything that GPU detection reads from the machine. Tests substitute recorded output. No method throws. */
 export interface SystemProbe {
@@ -17,37 +19,12 @@ export interface SystemProbe {
   canWrite(file: string): boolean;
 }
 
-export interface CommandResult {
-  readonly ok: boolean;
-  /** Standard output; after a failure, also standard error. */
-  readonly output: string;
-}
-
-/** Without persistence mode, `nvidia-smi` takes seconds for each GPU. */
-const COMMAND_TIMEOUT_MS = 30_000;
-
 export const systemProbe = (environment: NodeJS.ProcessEnv = process.env): SystemProbe => ({
   platform: process.platform,
   release: release(),
   memoryBytes: totalmem(),
   environment,
-  run: (program, args) =>
-    new Promise<CommandResult | undefined>((resolve) => {
-      const child = execFile(program, args, { env: environment, windowsHide: true }, (error, stdout, stderr) => {
-        clearTimeout(timer);
-        if (error === null) resolve({ ok: true, output: stdout });
-        else if (error.code === 'ENOENT') resolve(undefined);
-        else resolve({ ok: false, output: `${stdout}${stderr}` || error.message });
-      });
-      // `execFile`'s own timeout waits for the exit, but a process that hangs inside a GPU driver survives SIGKILL.
-      const timer = setTimeout(() => {
-        resolve({ ok: false, output: 'timed out' });
-        child.kill('SIGKILL');
-        for (const stream of child.stdio) stream?.destroy();
-        child.unref();
-      }, COMMAND_TIMEOUT_MS);
-      child.stdin?.end();
-    }).catch(() => undefined),
+  run: (program, args) => runProgram(program, args, { env: environment }),
   read: (file) => orUndefined(() => readFileSync(file, 'utf8')),
   list: (folder) => orUndefined(() => readdirSync(folder)) ?? [],
   canWrite: (file) =>

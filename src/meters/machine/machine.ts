@@ -40,8 +40,11 @@ export function machineMeter(system: System = thisSystem): Meter {
   let rated: RatedPower | undefined;
   /** The highest number of GPUs that nvidia-smi has listed. */
   let nvidiaGpus = 0;
-  const nvidiaSmi = retriedRarely(system, 'nvidia-smi', NVIDIA_QUERY);
-  const powermetrics = retriedRarely(system, 'sudo', POWERMETRICS);
+  const nvidiaSmi = retriedRarely(system, async () => {
+    const gpus = parseNvidia((await system.run('nvidia-smi', NVIDIA_QUERY)) ?? '');
+    return gpus.length === 0 ? undefined : gpus;
+  });
+  const powermetrics = retriedRarely(system, () => system.run('sudo', POWERMETRICS));
 
   /** Reads CPU power from the RAPL energy counters. @returns the reason as a string if they are unusable */
   const byRapl = async (): Promise<Power | string> => {
@@ -102,7 +105,7 @@ export function machineMeter(system: System = thisSystem): Meter {
   const computePower = async (dischargeW: number | undefined): Promise<Power> => {
     const processor = await cpuPower(dischargeW);
     if (processor.whole === true) return processor;
-    const all = parseNvidia((await nvidiaSmi()) ?? '');
+    const all = (await nvidiaSmi()) ?? [];
     nvidiaGpus = Math.max(nvidiaGpus, all.length);
     if (nvidiaGpus > 0 && all.length === 0)
       throw new HelioError(
@@ -186,16 +189,16 @@ export function machineMeter(system: System = thisSystem): Meter {
   };
 }
 
-/** Returns a function that runs a command, throttled to once per {@link RETRY_MS} until the first success. */
-function retriedRarely(system: System, command: string, args: readonly string[]): () => Promise<string | undefined> {
+/** Throttles `read` to once per {@link RETRY_MS} until its first result. */
+function retriedRarely<T>(system: System, read: () => Promise<T | undefined>): () => Promise<T | undefined> {
   let hasAnswered = false;
   let triedMs = Number.NEGATIVE_INFINITY;
   return async () => {
     if (!hasAnswered && system.monotonicMs() - triedMs < RETRY_MS) return undefined;
     triedMs = system.monotonicMs();
-    const output = await system.run(command, args);
-    hasAnswered ||= output !== undefined;
-    return output;
+    const result = await read();
+    hasAnswered ||= result !== undefined;
+    return result;
   };
 }
 

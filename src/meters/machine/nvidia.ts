@@ -1,5 +1,6 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
+import { gpuNumber, gpuQuery, gpuRows } from '../../util/nvidia-smi.ts';
 
 export interface Gpu {
   readonly index: number;
@@ -10,27 +11,20 @@ export interface Gpu {
   readonly limitW: number | undefined;
 }
 
-export const NVIDIA_QUERY = [
-  '--query-gpu=index,name,power.draw,enforced.power.limit',
-  '--format=csv,noheader,nounits',
-] as const;
+export const NVIDIA_QUERY = gpuQuery('index,name,power.draw,enforced.power.limit');
 
-const MAX_GPUS = 64;
 const MAX_LAPTOP_GPU_W = 300;
 
 /** Parses lines such as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`, with `[N/A]` or `[Not Supported]` if unknown. */
 export function parseNvidia(output: string): readonly Gpu[] {
-  const gpus: Gpu[] = [];
-  for (const line of output.split('\n').slice(0, MAX_GPUS)) {
-    const match = /^\s*(\d+)\s*,\s*(.+?)\s*,\s*([^,]+?)\s*,\s*([^,]+?)\s*$/.exec(line);
-    if (match === null) continue;
-    const [, index, name, power, limit] = match;
-    const [powerW, limitW] = [watts(power!), watts(limit!)];
+  return gpuRows(output).flatMap((row) => {
+    const [index, powerW, limitW] = [row[0], row.at(-2), row.at(-1)].map(gpuNumber);
+    if (index === undefined || row.length < 4) return [];
+    const name = row.slice(1, -2).join(', ');
     // Some laptop GPUs report about 590 W while they idle.
-    const maxW = limitW ? 2 * limitW : /Laptop/.test(name!) ? MAX_LAPTOP_GPU_W : Number.POSITIVE_INFINITY;
-    gpus.push({ index: Number(index), name: name!, powerW: (powerW ?? 0) > maxW ? undefined : powerW, limitW });
-  }
-  return gpus;
+    const maxW = limitW ? 2 * limitW : /Laptop/.test(name) ? MAX_LAPTOP_GPU_W : Number.POSITIVE_INFINITY;
+    return { index, name, powerW: (powerW ?? 0) > maxW ? undefined : powerW, limitW };
+  });
 }
 
 /** How many GPUs NVIDIA's Linux driver has bound; 0 on other systems. */
@@ -41,5 +35,3 @@ export function nvidiaDriverGpus(root: string): number {
     return 0;
   }
 }
-
-const watts = (text: string): number | undefined => (/^\d+(\.\d+)?$/.test(text) ? Number(text) : undefined);

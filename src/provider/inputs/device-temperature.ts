@@ -1,14 +1,15 @@
 import { readdir, readFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { System } from '../../meters/machine/system.ts';
+import { gpuNumber, gpuQuery, gpuRows } from '../../util/nvidia-smi.ts';
 
 /** Linux drivers whose first sensor is a CPU's package or a GPU's edge. Intel's `xe` starts at the second. */
 const CHIPS = /^(coretemp|k10temp|zenpower|cpu_thermal|amdgpu|i915|xe)$/;
 
 /** The hottest NVIDIA GPU or, on Linux, any CPU or GPU, °C. Undefined if no sensor can be read. */
 export async function deviceTemperatureC({ root, run }: Pick<System, 'root' | 'run'>): Promise<number | undefined> {
-  const nvidia = await run('nvidia-smi', ['--query-gpu=temperature.gpu', '--format=csv,noheader,nounits']);
-  const readings = (nvidia?.match(/^\d+/gm) ?? []).map(Number);
+  const nvidia = gpuRows(await run('nvidia-smi', gpuQuery('temperature.gpu')));
+  const readings = nvidia.flatMap(([celsius]) => gpuNumber(celsius) ?? []);
   const hwmon = path.join(root, 'sys/class/hwmon');
   for (const chip of await readdir(hwmon).catch(() => [])) {
     const read = (file: string): Promise<string> => readFile(path.join(hwmon, chip, file), 'utf8').catch(() => '');

@@ -19,6 +19,7 @@ export class MachineWatch {
   #gpu: GpuWatch | undefined;
   #temperatureC: number | undefined;
   #readMs = Number.NEGATIVE_INFINITY;
+  #isReading = false;
   #hasWarned = false;
 
   constructor(say: (sentence: string) => void, system = thisSystem) {
@@ -46,9 +47,10 @@ export class MachineWatch {
   }
 
   async #readTemperature(): Promise<void> {
-    if (this.#system.monotonicMs() - this.#readMs < TEMPERATURE_MS) return;
-    this.#readMs = this.#system.monotonicMs();
+    if (this.#isReading || this.#system.monotonicMs() - this.#readMs < TEMPERATURE_MS) return;
+    [this.#isReading, this.#readMs] = [true, this.#system.monotonicMs()];
     this.#temperatureC = await deviceTemperatureC(this.#system);
+    this.#isReading = false;
     if (this.#temperatureC !== undefined || this.#hasWarned) return;
     this.#hasWarned = true;
     this.#say('policy.maxDeviceTemperatureC has no effect, because no temperature sensor can be read');

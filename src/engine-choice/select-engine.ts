@@ -202,8 +202,8 @@ class Selector {
 
   async #namedWebGpu(): Promise<readonly Selection[]> {
     requireProvider('webgpu');
-    const selection: Selection = { device: 'webgpu', mayFallBack: false };
     const gpus = await this.#machine.gpus(this.#context.environment);
+    const selection: Selection = { device: 'webgpu', ...webGpuUuidsOf(gpus), mayFallBack: false };
     if (await this.#passes('check', selection, gpus)) return [selection];
     throw new HelioError('HELIO-2003', this.#obstacles.join(' '), 'Update the graphics driver, or omit --device.', {
       subcode: 'engine-unavailable',
@@ -242,6 +242,7 @@ class Selector {
           env: { ...env, ...variables },
         },
         gpus: summaryOf(group),
+        ...uuidsOf(group),
         mayFallBack: this.#isAutomatic,
       };
     };
@@ -279,7 +280,12 @@ class Selector {
     // ONNX Runtime asks for the high-performance adapter, but does not tell which one it gets. Only its speed shows that
     // it is not a software adapter.
     const gpu = gpus.find(({ integrated }) => !integrated) ?? gpus[0]!;
-    const selection: Selection = { device: 'webgpu', gpus: summaryOf([gpu]), mayFallBack: this.#isAutomatic };
+    const selection: Selection = {
+      device: 'webgpu',
+      gpus: summaryOf([gpu]),
+      ...webGpuUuidsOf(found),
+      mayFallBack: this.#isAutomatic,
+    };
     return (await this.#passes('compare', selection, gpus)) ? [selection] : undefined;
   }
 
@@ -411,4 +417,15 @@ function groupsOf(gpus: readonly Gpu[], islands: number): readonly (readonly Gpu
 function summaryOf(gpus: readonly Gpu[]): Selection['gpus'] {
   const { name, vendor, memoryBytes } = gpus[0]!;
   return { name, model: marketModel(gpus[0]!), vendor, count: gpus.length, memoryBytes };
+}
+
+function uuidsOf(gpus: readonly Gpu[]): Pick<Selection, 'nvidiaUuids'> {
+  const nvidiaUuids = gpus.flatMap(({ vendor, selector }) => (vendor === 'nvidia' ? (selector ?? []) : []));
+  return nvidiaUuids.length === 0 ? {} : { nvidiaUuids };
+}
+
+/** WebGPU takes a high-performance adapter, which is known only if the machine has a single one. */
+function webGpuUuidsOf(gpus: readonly Gpu[]): Pick<Selection, 'nvidiaUuids'> {
+  const discrete = gpus.filter(({ integrated }) => !integrated);
+  return uuidsOf(discrete.length === 1 ? discrete : []);
 }

@@ -24,6 +24,8 @@ const selectionSchema = z.object({
       memoryBytes: z.number().optional(),
     })
     .optional(),
+  /** The NVIDIA GPUs that train. Absent for a MIG instance, whose card is shared, and if WebGPU may pick another GPU. */
+  nvidiaUuids: z.array(z.string()).optional(),
   /** Whether the island may continue on the CPU if this engine fails. False if the user named the engine or device. */
   mayFallBack: z.boolean(),
 });

@@ -240,8 +240,20 @@ describe('--device auto', () => {
       { gpus: [...'abcd'].map(rtx), confirm, islands, run: runOf({}) },
     );
     expect(selections.map(({ pytorch }) => pytorch!.env.CUDA_VISIBLE_DEVICES)).toEqual(visible);
+    expect(selections.map(({ nvidiaUuids }) => nvidiaUuids?.join())).toEqual(visible);
     expect(downloads).toBe(1);
     expect(readSelection(selectionArguments(selections[0]!)[1]!)).toEqual(selections[0]);
+  });
+
+  it.each([
+    ['a visible card', {}, [{ ...rtx('a'), problem: 'it is hidden', isHidden: true }, rtx('b')], ['b']],
+    ['no card for a MIG instance', {}, [{ ...rtx('a'), selector: undefined }], undefined],
+    ["WebGPU's only card", { engine: 'embedded' }, [RYZEN, rtx('a')], ['a']],
+    ['that card also for --device webgpu', { device: 'webgpu' }, [rtx('a')], ['a']],
+    ['no card if WebGPU may pick another', { engine: 'embedded' }, [rtx('a'), RADEON], undefined],
+  ] as const)('names %s for the power cap', async (_, options, gpus, uuids) => {
+    const { selections, chosen } = await select(options, { gpus, isInstalled: true });
+    expect([selections[0]!.nvidiaUuids, chosen[0]]).toEqual([uuids, expect.not.stringContaining('CPU')]);
   });
 
   it('uses one GPU if two fail together', async () => {

@@ -54,8 +54,11 @@ export interface OpenSite {
   /** Tells the site where to read its island's state. */
   readonly onSession: (activity: () => IslandActivity) => void;
   readonly onReceipt: (receipt: Receipt) => void;
-  /** Makes the site watch for other programs on a GPU of this vendor. */
-  readonly trainsOnGpu: (vendor: string) => void;
+  /** Names the GPUs that the island has selected, if any. The site watches for other programs on them, and caps them. */
+  readonly trainsOn: (selection: {
+    readonly gpus?: { readonly vendor: string } | undefined;
+    readonly nvidiaUuids?: readonly string[] | undefined;
+  }) => void;
   close(): Promise<void>;
 }
 
@@ -154,6 +157,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const saveStatus = writer('The site status', options.say);
   const work = new MergedWork(folder, site.location.timeZone, options.say);
   let island: (() => IslandActivity) | undefined;
+  let selectedUuids: readonly string[] | undefined;
   let hasStepped = false;
   let latest: { readonly site: SiteNow; readonly isWaiting: boolean } | undefined;
   const flow = (): PowerFlow | undefined =>
@@ -221,6 +225,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     void operator?.poll();
     void evcc?.poll();
     void machine.poll(policy, governor.rest);
+    // An island whose engine fails continues on the CPU, and tries the GPU again after a pause.
+    if (selectedUuids !== undefined) void cap?.trainsOn(island?.().engine?.device === 'CPU' ? [] : selectedUuids);
     governor.tick();
     const { standing } = governor.decision;
     const live = { flow: flow(), island: island?.(), mqttProblem: device?.problem, gridOperator: operator?.standing };
@@ -276,7 +282,10 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       island = activity;
     },
     onReceipt: (receipt) => work.add(receipt, Date.now()),
-    trainsOnGpu: (vendor) => machine.trainsOnGpu(vendor),
+    trainsOn({ gpus, nvidiaUuids = [] }) {
+      if (gpus !== undefined) machine.trainsOnGpu(gpus.vendor);
+      selectedUuids = nvidiaUuids;
+    },
     books: {
       begin(run, island) {
         part = { run, island };

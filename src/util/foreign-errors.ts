@@ -21,6 +21,12 @@ const PATTERNS = {
   'python-output': { crash: /^(Fatal Python error|Windows fatal|\w+Error)|\(SIG\w+\)/ },
   // torchrun names the signal that ended a rank only in its output.
   'process-exit': { killed: /SIGKILL/ },
+  // Its exit status is 0 also if a GPU refuses a limit ("Treating as warning and moving on").
+  'nvidia-smi': {
+    'limit-set': /Power limit for GPU \S+ was set to/,
+    'no-permission': /Insufficient Permissions/,
+    'not-supported': /not supported/i,
+  },
   sudo: { refused: /^sudo/ },
   systemctl: { 'needs-authentication': /authentication/i },
 } as const satisfies Readonly<Record<string, Readonly<Record<string, RegExp>>>>;

@@ -33,13 +33,14 @@ async function machineWith(card: Card, searches = true) {
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const state = { nowMs: 0, limitW: card.maxW, limitsW: [] as number[] };
   const run = async (_: string, [first, second]: readonly string[]): Promise<string> => {
-    if (first!.endsWith('power.draw')) return `0, ${card.drawW(state.limitW).toFixed(2)}\n`;
-    if (first!.startsWith('--query')) return `0, 100.00, ${card.maxW}.00, ${state.limitW}.00\n`;
+    if (first!.endsWith('power.draw')) return `GPU-0, ${card.drawW(state.limitW).toFixed(2)}\n`;
+    if (first!.startsWith('--query')) return `GPU-0, 0, 100.00, ${card.maxW}.00, ${state.limitW}.00, Enabled\n`;
     state.limitW = Number(second!.split('=')[1]);
     return 'All done.';
   };
   const system = { ...thisSystem, run, monotonicMs: () => state.nowMs };
   const power = (await GpuPower.open({ folder, machineW: card.maxW + REST_W, say() {}, system, searches }))!;
+  await power.trainsOn(['GPU-0']);
   /** Trains for 20 minutes within a budget for the whole machine. @returns the final limit */
   const train = async (budgetW = card.maxW + REST_W): Promise<number> => {
     for (const untilMs = state.nowMs + 1_200_000; state.nowMs < untilMs;) {
@@ -49,6 +50,7 @@ async function machineWith(card: Card, searches = true) {
       state.nowMs += stepMs;
       state.limitsW.push(state.limitW);
       power.trained(16_384, stepMs);
+      await turn();
     }
     return state.limitW;
   };

@@ -22,7 +22,7 @@ const EMBEDDED = ['--engine', 'embedded', '--device', 'cpu'];
 const NVIDIA_SMI = `#!/bin/sh
 case "$*" in
   *--power-limit=*) echo "\${2#*=}" > "$0.limit" ;;
-  *power.min_limit*) echo "0, 50.00, 100.00, $(cat "$0.limit")" ;;
+  *power.min_limit*) echo "GPU-0, 0, 50.00, 100.00, $(cat "$0.limit"), Enabled" ;;
   *) exit 1 ;;
 esac
 `;
@@ -96,13 +96,14 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
     // Three rounds of 40 steps with 256 tokens each.
     await trainsBeyond(3 * 40 * 256);
     expect(engineProcesses(home.child.pid!)).toHaveLength(1);
-    expect(limitW()).toBe(60);
+    // The island trains on the CPU, so the GPU is left alone.
+    await home.said('No NVIDIA GPU with a power limit is known to train');
+    expect(limitW()).toBe(100);
 
     await run(['pause', '--for', '2h'], folder);
     await home.said('not training: Paused by you until');
     const pausedMicros = 1000 * Date.now();
     await expect.poll(async () => (await attic()).status, { interval: 300 }).toBe('away');
-    await expect.poll(limitW).toBe(100);
     await home.said("the engine's memory is free");
     expect(engineProcesses(home.child.pid!)).toEqual([]);
     const { tokens } = await attic();
@@ -123,8 +124,8 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
     const spans = spansIn(trace);
     const steps = spans.filter(({ name }) => name === 'step');
     expect(steps.filter(({ ts }) => ts > pausedMicros && ts < resumedMicros).length).toBeLessThanOrEqual(1);
-    // The capped GPU leaves 160 W, so 100 W above an idle 40 W is a duty cycle of one half.
-    expect(median(steps.slice(1).map(({ ts }, i) => steps[i]!.dur / (ts - steps[i]!.ts)))).toBeLessThan(0.55);
+    // 100 W between an idle 40 W and a full 200 W is a duty cycle of 0.375.
+    expect(median(steps.slice(1).map(({ ts }, i) => steps[i]!.dur / (ts - steps[i]!.ts)))).toBeLessThan(0.43);
   });
 
   it.runIf(IS_SOAK)('is rented beside an embedded island, passes verification and is paid [soak]', async () => {

@@ -95,7 +95,7 @@ describe.each(RECORDS)('%s', (name, read, unusable) => {
 });
 
 type Say = (notice: string) => void;
-const ONE_GPU = { ...thisSystem, run: async () => '0, 100, 350, 350' };
+const ONE_GPU = { ...thisSystem, run: async () => 'GPU-0, 0, 100, 350, 350, Enabled' };
 const PRICES = {
   name: 'prices',
   about: 'a',

@@ -100,7 +100,7 @@ describe.each(['EMFILE', 'EACCES', 'EIO'])('an intact file that fails with %s', 
   it("keeps the GPUs' original limits", async () => {
     const [folder, said] = [scratch(), [] as string[]];
     writeFileSync(path.join(folder, 'gpu-limits.json'), '{"0":350}');
-    const system = { ...thisSystem, run: async () => '0, 100, 350, 150' };
+    const system = { ...thisSystem, run: async () => 'GPU-0, 0, 100, 350, 150, Enabled' };
     const open = () => GpuPower.open({ folder, say: said.push.bind(said), machineW: 400, system });
     expect(await whileUnreadable(folder, 'gpu-limits.json', open)).toBeUndefined();
     expect([said, readdirSync(folder)]).toEqual([[expect.stringContaining(code)], ['gpu-limits.json']]);

@@ -54,7 +54,7 @@ function knownRunOf({ job, parameters }: Terms): KnownRun {
 }
 
 /**
- * The selections that `runWithFallback` may ask for. The home learns of each GPU, in order to watch its use.
+ * The selections that `runWithFallback` may ask for. The home learns of each GPU, in order to watch and cap it.
  * @param left aborts when the island has left the run
  */
 export function laterSelections(
@@ -65,7 +65,7 @@ export function laterSelections(
   left: AbortSignal,
 ) {
   const watchGpu = (chosen: Selection | undefined): Selection | undefined => {
-    if (chosen?.gpus !== undefined) home?.trainsOnGpu?.(chosen.gpus.vendor);
+    if (chosen !== undefined) home?.trainsOn?.(chosen);
     return chosen;
   };
   watchGpu(first);

@@ -10,7 +10,7 @@ import type { JoinOptions } from './options.ts';
 
 export interface IslandHome
   extends Pick<OpenSite, 'governor' | 'close'>,
-    Partial<Pick<OpenSite, 'books' | 'onBytes' | 'onSession' | 'onReceipt' | 'linkCaps' | 'trainsOnGpu'>> {
+    Partial<Pick<OpenSite, 'books' | 'onBytes' | 'onSession' | 'onReceipt' | 'linkCaps' | 'trainsOn'>> {
   readonly place?: IslandLocation | undefined;
 }
 

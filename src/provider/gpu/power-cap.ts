@@ -1,16 +1,10 @@
-import { rmSync } from 'node:fs';
-import path from 'node:path';
-import { z } from 'zod';
+/** Chooses the power limits of the NVIDIA GPUs that train. The original limits return when training stops. */
 import { type System, thisSystem } from '../../meters/machine/system.ts';
-import { writeFileAtomic } from '../../util/files.ts';
-import { ifDamaged, readOrSetAside } from '../../util/json-file.ts';
+import { ifDamaged, withoutRepeats } from '../../util/json-file.ts';
+import { gpuNumber, gpuQuery, gpuRows } from '../../util/nvidia-smi.ts';
 import { readNeededSpeed } from './needed-speed.ts';
+import { PowerLimits } from './power-limits.ts';
 import { PowerSearch } from './power-search.ts';
-
-/**
- * Caps NVIDIA GPUs with `nvidia-smi --power-limit` during training. The original limits are restored when training
- * stops or, after a crash, by the next process.
- */
 
 export interface GpuRange {
   readonly index: number;
@@ -86,21 +80,18 @@ export class PowerCurve {
   }
 }
 
-const QUERY = [
-  '--query-gpu=index,power.min_limit,power.max_limit,power.limit',
-  '--format=csv,noheader,nounits',
-] as const;
-const DRAW_QUERY = ['--query-gpu=index,power.draw', '--format=csv,noheader,nounits'] as const;
+const DRAW_QUERY = gpuQuery('uuid,power.draw');
 const DRAW_EVERY_MS = 5_000;
 /** The rest of a PC under load draws at least this, whatever the site file says. Assumed. */
 const MIN_NON_GPU_W = 60;
 /** Minimum interval between reductions of a limit, and minimum change as a fraction of the original limit. */
 const COOLDOWN_MS = 30_000;
 const MIN_CHANGE = 0.05;
-const MAX_GPUS = 64;
+/** Interval between checks of the limits, which the driver may reset while the engine restarts. */
+const CHECK_EVERY_MS = 30_000;
+const PAUSES = 'Power is limited by pausing between steps';
 
-/** The original limits, by GPU index. */
-const savedSchema = z.record(z.string().regex(/^\d+$/), z.number().positive().max(1e5));
+type TrainingGpu = GpuRange & { readonly uuid: string };
 
 export interface GpuPowerOptions {
   readonly folder: string;
@@ -114,50 +105,53 @@ export interface GpuPowerOptions {
 
 export class GpuPower {
   readonly #options: Required<GpuPowerOptions>;
-  readonly #gpus: readonly GpuRange[];
-  readonly #curve = new PowerCurve();
-  readonly #search: PowerSearch | undefined;
+  readonly #limits: PowerLimits;
+  /** The GPUs that train, and those of them that have reported a limit. */
+  #uuids: readonly string[] | undefined;
+  #gpus: readonly TrainingGpu[] = [];
+  #curve = new PowerCurve();
+  #search: PowerSearch | undefined;
   /** The GPUs' last measured draw, and the limits at that time. */
   #draw: { readonly watts: number; readonly limitsW: readonly number[] } | undefined;
   #drawReadMs = Number.NEGATIVE_INFINITY;
-  #limitsW: readonly number[];
-  #wantedW: readonly number[];
+  #isReadingDraw = false;
+  /** The limits of `#gpus` as the driver reported them, and as they should be. */
+  #limitsW: readonly number[] = [];
+  #wantedW: readonly number[] = [];
   #loweredMs = Number.NEGATIVE_INFINITY;
+  #checkedMs = Number.NEGATIVE_INFINITY;
   #setting: Promise<void> | undefined;
+  #mustApply = false;
   #isDisabled = false;
 
-  private constructor(options: Required<GpuPowerOptions>, gpus: readonly GpuRange[], limitsW: readonly number[]) {
+  private constructor(options: Required<GpuPowerOptions>, limits: PowerLimits) {
     this.#options = options;
-    this.#gpus = gpus;
-    this.#limitsW = limitsW;
-    this.#wantedW = limitsW;
-    if (options.searches)
-      this.#search = new PowerSearch(Math.max(...gpus.map(({ leastW, usualW }) => leastW / usualW)));
+    this.#limits = limits;
   }
 
-  /** @returns undefined if the GPUs' original limits are unavailable; power is then limited by pausing between steps */
+  /**
+   * Restores the limits that a crashed process left. No GPU is capped before {@link trainsOn} names it.
+   * @returns undefined if the GPUs' original limits are unavailable; power is then limited by pausing between steps
+   */
   static async open(given: GpuPowerOptions): Promise<GpuPower | undefined> {
-    const options = { system: thisSystem, searches: false, ...given };
-    const found = await query(options.system);
-    if (found.length === 0) {
-      const search = options.searches ? ', and machine.gpuPowerSearch has no effect' : '';
-      options.say(`nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps${search}`);
-      return undefined;
-    }
-    // A new limit would replace the only record of the original ones.
-    const before = ifDamaged(
-      () => readOriginalLimits(options.folder, options.say),
-      ({ what }) => void options.say(`${what} Power is limited by pausing between steps.`),
+    const options = { system: thisSystem, searches: false, ...given, say: withoutRepeats(given.say) };
+    const power = ifDamaged(
+      () => new GpuPower(options, new PowerLimits(options.folder, options.system, options.say)),
+      ({ what }) => void options.say(`${what} ${PAUSES}.`),
     );
-    if (before === undefined) return undefined;
-    const gpus = found.map((gpu) => ({ ...gpu, usualW: before[gpu.index] ?? gpu.limitW }));
-    const power = new GpuPower(
-      options,
-      gpus,
-      found.map(({ limitW }) => limitW),
-    );
-    await power.release();
+    await power?.release();
     return power;
+  }
+
+  /** Names the GPUs that train, by UUID. Others get their original limits back. Never rejects. */
+  async trainsOn(uuids: readonly string[]): Promise<void> {
+    if (this.#uuids?.join() === uuids.join()) return;
+    this.#uuids = uuids;
+    this.#adopt([]);
+    await this.#apply();
+    if (this.#gpus.length > 0) return;
+    const search = this.#options.searches ? ', and machine.gpuPowerSearch has no effect' : '';
+    this.#options.say(`No NVIDIA GPU with a power limit is known to train. ${PAUSES}${search}.`);
   }
 
   /** The machine's power under load with the current limits, W. */
@@ -167,8 +161,10 @@ export class GpuPower {
 
   /** Sets the machine's power budget; 0 restores the original limits. The change is applied in the background. */
   aim(powerW: number): void {
-    if (this.#isDisabled) return;
+    if (this.#isDisabled || this.#gpus.length === 0) return;
     if (powerW > 0) void this.#measureDraw();
+    // An earlier attempt to restore the limits may have failed.
+    if (this.#capsW.size === 0 && this.#gpus.some(({ uuid }) => this.#limits.isCapped(uuid))) this.#check();
     const { machineW, system } = this.#options;
     const usual = this.#gpus.map(({ usualW }) => usualW);
     const floor = this.#curve.floor((share) =>
@@ -192,13 +188,15 @@ export class GpuPower {
       return;
     if (isLower) this.#loweredMs = nowMs;
     this.#wantedW = wanted;
-    this.#setting ??= this.#settle().finally(() => {
-      this.#setting = undefined;
-    });
+    this.#checkedMs = Number.NEGATIVE_INFINITY;
+    void this.#apply();
   }
 
   /** Records the throughput of a step at the current limits. */
   trained(tokens: number, computeMs: number): void {
+    // The engine has the GPUs open, so a limit now holds without persistence mode.
+    if (this.#capsW.size > 0 || this.#gpus.length < (this.#uuids?.length ?? 0)) this.#check();
+    if (this.#gpus.length === 0) return;
     const share = sum(this.#limitsW) / usualOf(this.#gpus);
     this.#curve.add(share, tokens, computeMs);
     if (this.#search === undefined || this.#draw?.limitsW !== this.#limitsW) return;
@@ -209,86 +207,77 @@ export class GpuPower {
   /** Samples the draw on the clock, since it dips at the end of a step. A GPU that reports none counts with its limit. */
   async #measureDraw(): Promise<void> {
     const { system } = this.#options;
-    const limitsW = this.#limitsW;
+    const [gpus, limitsW] = [this.#gpus, this.#limitsW];
     const isDue = system.monotonicMs() - this.#drawReadMs >= DRAW_EVERY_MS && this.#setting === undefined;
-    if (!isDue || this.#search?.measures(sum(limitsW) / usualOf(this.#gpus)) !== true) return;
-    this.#drawReadMs = system.monotonicMs();
-    const rows = ((await system.run('nvidia-smi', DRAW_QUERY)) ?? '').split('\n').map((line) => line.split(','));
-    const drawOf = ({ index }: GpuRange, i: number): number =>
-      Number(rows.find(([first]) => first!.trim() === String(index))?.[1]) || limitsW[i]!;
-    this.#draw = { watts: sum(this.#gpus.map(drawOf)), limitsW };
+    if (!isDue || this.#isReadingDraw || this.#search?.measures(sum(limitsW) / usualOf(gpus)) !== true) return;
+    [this.#isReadingDraw, this.#drawReadMs] = [true, system.monotonicMs()];
+    const rows = gpuRows(await system.run('nvidia-smi', DRAW_QUERY));
+    this.#isReadingDraw = false;
+    const drawOf = ({ uuid }: TrainingGpu, i: number): number =>
+      gpuNumber(rows.find(([first]) => first === uuid)?.[1]) || limitsW[i]!;
+    this.#draw = { watts: sum(gpus.map(drawOf)), limitsW };
   }
 
   /** Restores the original limits. */
   async release(): Promise<void> {
-    this.aim(0);
-    await this.#setting;
+    this.#wantedW = this.#gpus.map(({ usualW }) => usualW);
+    await this.#apply();
   }
 
-  async #limit(index: number, limitW: number): Promise<void> {
-    await this.#options.system.run('nvidia-smi', [`--id=${index}`, `--power-limit=${limitW}`]);
+  /** The wanted limits that are below the original ones, by UUID. */
+  get #capsW(): ReadonlyMap<string, number> {
+    const caps = this.#gpus.map(({ uuid }, i) => [uuid, this.#wantedW[i]!] as const);
+    return new Map(caps.filter(([, watts], i) => !this.#isDisabled && watts < this.#gpus[i]!.usualW));
   }
 
-  /** Restores the original limits and disables capping. */
-  async #disable(sentence: string): Promise<void> {
-    this.#isDisabled = true;
-    for (const { index, usualW } of this.#gpus) await this.#limit(index, usualW);
-    this.#limitsW = this.#gpus.map(({ usualW }) => usualW);
-    this.#options.say(sentence);
+  /** Reads the limits again and corrects them, if that is due. */
+  #check(): void {
+    const nowMs = this.#options.system.monotonicMs();
+    if (nowMs - this.#checkedMs < CHECK_EVERY_MS) return;
+    this.#checkedMs = nowMs;
+    void this.#apply();
+  }
+
+  /** Starts again with these GPUs, since the measurements of others do not apply to them. */
+  #adopt(gpus: readonly TrainingGpu[]): void {
+    this.#gpus = gpus;
+    this.#wantedW = this.#limitsW = gpus.map(({ usualW }) => usualW);
+    this.#loweredMs = Number.NEGATIVE_INFINITY;
+    this.#curve = new PowerCurve();
+    const minShare = Math.max(0, ...gpus.map(({ leastW, usualW }) => leastW / usualW));
+    this.#search = this.#options.searches ? new PowerSearch(minShare) : undefined;
+  }
+
+  /** Applies the wanted limits, after any attempt in progress. */
+  #apply(): Promise<void> {
+    this.#mustApply = true;
+    this.#setting ??= this.#settle();
+    return this.#setting;
   }
 
   async #settle(): Promise<void> {
-    const { system, folder } = this.#options;
-    while (!this.#isDisabled && this.#wantedW.some((w, i) => w !== this.#limitsW[i])) {
-      const wanted = this.#wantedW;
-      const usual = this.#gpus.map(({ index, usualW }) => [index, usualW] as const);
-      try {
-        writeFileAtomic(savedFile(folder), JSON.stringify(Object.fromEntries(usual)));
-      } catch (error) {
-        // Do not set a limit that could not be restored after a crash.
-        return this.#disable(`GPU power is not capped, because the current limits cannot be saved: ${String(error)}`);
+    while (this.#mustApply) {
+      this.#mustApply = false;
+      const capsW = this.#capsW;
+      const { gpus, problems } = await this.#limits.apply(capsW);
+      const training = gpus.filter(({ uuid }) => this.#uuids?.includes(uuid));
+      if (training.length > this.#gpus.length) {
+        this.#adopt(training.map((gpu) => ({ ...gpu, usualW: this.#limits.originalW(gpu) })));
+        this.#mustApply ||= capsW.size > 0;
       }
-      for (const [i, { index }] of this.#gpus.entries())
-        if (wanted[i] !== this.#limitsW[i]) await this.#limit(index, wanted[i]!);
-      // Read the limits back: nvidia-smi exits with 0 even if a GPU refuses ("Treating as warning and moving on").
-      const now = await query(system);
-      const isSet = this.#gpus.every(({ index }, i) => {
-        const limitW = now.find((gpu) => gpu.index === index)?.limitW;
-        return limitW !== undefined && Math.abs(limitW - wanted[i]!) <= 1;
-      });
-      if (!isSet)
-        return this.#disable(
-          'nvidia-smi cannot set power limits here, which needs root and a GPU that supports it. Power is limited by pausing between steps',
-        );
-      this.#limitsW = wanted;
-      if (usual.every(([, usualW], i) => usualW === wanted[i])) rmSync(savedFile(folder), { force: true });
+      // A GPU that is not listed counts as uncapped, so that pauses keep the machine within its budget.
+      const limitsW = this.#gpus.map(({ uuid, usualW }) => gpus.find((gpu) => gpu.uuid === uuid)?.limitW ?? usualW);
+      if (limitsW.some((watts, i) => watts !== this.#limitsW[i])) this.#limitsW = limitsW;
+      for (const { sentence, isPermanent } of problems) {
+        const retry = isPermanent ? '' : ', and the limit is set again during training';
+        const consequence = capsW.size === 0 ? 'Its original limit is not restored yet' : `${PAUSES}${retry}`;
+        this.#options.say(`${sentence} ${consequence}.`);
+        // Another pass restores the GPUs that did accept their limits.
+        if (isPermanent && capsW.size > 0) this.#isDisabled = this.#mustApply = true;
+      }
     }
+    this.#setting = undefined;
   }
 }
 
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
-const savedFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
-
-/** The limits that a crashed process did not restore. Without them, a limit can stay too low, but never rises. */
-const readOriginalLimits = (folder: string, say: GpuPowerOptions['say']): Readonly<Record<string, number>> =>
-  readOrSetAside(
-    savedFile(folder),
-    savedSchema,
-    say,
-    "The GPUs' original power limits are unknown, so the present ones are kept. If they are too low, restart the computer.",
-  ) ?? {};
-
-/** Parses lines such as `0, 100.00, 350.00, 280.00`. GPUs that do not report limits are skipped. */
-async function query(system: System): Promise<readonly (Omit<GpuRange, 'usualW'> & { readonly limitW: number })[]> {
-  const output = (await system.run('nvidia-smi', QUERY)) ?? '';
-  return output
-    .split('\n')
-    .slice(0, MAX_GPUS)
-    .flatMap((line) => {
-      const numbers = line.split(',').map((each) => Number(each.trim() || Number.NaN));
-      const [index, leastW, mostW, limitW] = numbers;
-      return numbers.length === 4 && numbers.every((each) => each >= 0)
-        ? [{ index: index!, leastW: leastW!, mostW: mostW!, limitW: limitW! }]
-        : [];
-    });
-}

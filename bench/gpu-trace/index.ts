@@ -1,4 +1,4 @@
-/** Memory, traffic and host synchronizations of the PyTorch engine on a fake GPU. Only a real GPU gives speeds. */
+/** Memory, traffic and host synchronizations of the PyTorch engine on a fake GPU. `bench gpu` has the speeds. */
 import path from 'node:path';
 import { FigureCache } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
@@ -6,7 +6,6 @@ import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
 import { disagreements, quotedPlan } from './agreement.ts';
 import { GRID, MXFP4, nameOf } from './cases.ts';
-import { measuredFigures } from './measure.ts';
 import { type Case, fits, type Trace, Tracer, tracedBytes } from './tracer.ts';
 
 const SHORT_GRID: readonly Case[] = [
@@ -24,7 +23,6 @@ const LARGE: Readonly<Record<string, Case>> = {
 /** Traced for `TRAFFIC` with the same plan and the layers of release 85a741d3. */
 const EARLIER_TRAFFIC_GB = 294;
 const TRAFFIC: Case = { model: 'qwen3-8b', cardGiB: 24, context: 2_048 };
-const MEASURED = ['qwen3-0.6b', 'qwen3-8b'].map((model) => ({ model, context: 2_048 }));
 const CACHE = path.resolve(import.meta.dirname, '../../.heliotrope/bench/gpu-trace.jsonl');
 
 function figure(id: string, value: number, unit: string, note: string, target?: [text: string, met: boolean]): Figure {
@@ -87,7 +85,7 @@ async function large(tracer: Tracer): Promise<readonly Figure[]> {
 
 async function waste(tracer: Tracer): Promise<readonly Figure[]> {
   const [ours, baseline] = [
-    await tracer.trace({ ...TRAFFIC, whole: true }),
+    await tracer.trace({ ...TRAFFIC, whole: true, flash: true }),
     await tracer.trace({ ...TRAFFIC, baseline: true }),
   ];
   const [oursGB, baselineGB] = [ours.trafficBytes / 1e9, baseline.trafficBytes / 1e9];
@@ -100,8 +98,6 @@ async function waste(tracer: Tracer): Promise<readonly Figure[]> {
       oursGB <= EARLIER_TRAFFIC_GB / 2 && oursGB < baselineGB,
     ]),
     figure('memory-traffic.baseline', baselineGB, 'GB', peft),
-    figure('operators', ours.operators, 'operators', 'the same step'),
-    figure('operators.baseline', baseline.operators, 'operators', peft),
     figure('moe-syncs', syncs, 'per layer', `two layers of Qwen3-30B-A3B; ${moe.plan}`, ['≤ 4', syncs <= 4]),
   ];
 }
@@ -114,7 +110,6 @@ export async function gpuTrace(options: BenchOptions): Promise<boolean> {
   }
   const tracer = new Tracer(python);
   const sections = [
-    { id: 'measured', figures: () => measuredFigures(python, options.short ? MEASURED.slice(0, 1) : MEASURED) },
     { id: 'large', figures: () => large(tracer) },
     { id: 'waste', figures: () => waste(tracer) },
     { id: 'grid', figures: () => grid(tracer, options.short ? SHORT_GRID : GRID) },

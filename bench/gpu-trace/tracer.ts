@@ -9,11 +9,13 @@ export interface Case {
   readonly cardGiB: number;
   readonly context: number;
   readonly length?: number;
+  readonly lengths?: readonly number[];
   readonly layers?: number;
   readonly gpus?: number;
   readonly hostGB?: number;
   readonly changes?: Readonly<Record<string, unknown>>;
   readonly whole?: boolean;
+  readonly flash?: boolean;
   readonly takenGiB?: number;
   readonly baseline?: boolean;
   readonly planOnly?: boolean;
@@ -77,7 +79,7 @@ export class Tracer {
   }
 }
 
-/** Validation is in float32, and can need more than the step. */
+/** The higher peak of the step and of a validation. */
 export const tracedBytes = ({ peakBytes, validationPeakBytes }: Trace): number =>
   Math.max(peakBytes, validationPeakBytes);
 

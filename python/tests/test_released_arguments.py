@@ -17,9 +17,18 @@ from tests.released_arguments import breaks, callables_in, describe
 from tests.test_released_names import load
 
 TEST = Path(__file__).parents[2] / "test"
+# The PyTorch engine, under both of its names. No guide has shown its functions.
+INTERNAL = ("heliotrope.builtin.", "heliotrope.ours.")
+
+
+def snapshot_of(commit: str) -> dict[str, str]:
+    calls = json.loads((TEST / "fixtures/releases" / commit / "python-arguments.json").read_text())
+    return {key: parameters for key, parameters in calls.items() if not key.startswith(INTERNAL)}
+
+
 # The oldest release first.
 SNAPSHOTS: dict[str, dict[str, str]] = {
-    commit: json.loads((TEST / "fixtures/releases" / commit / "python-arguments.json").read_text())
+    commit: snapshot_of(commit)
     for commit in re.findall(r"commit: '(\w+)'", (TEST / "compat/releases.ts").read_text())
 }
 
@@ -37,8 +46,7 @@ def identify(key: str) -> object:
     return id(inspect.getattr_static(owner, name) if inspect.isclass(owner) else getattr(owner, name))
 
 
-def test_the_snapshots_have_the_documented_functions_and_deep_imports() -> None:
-    assert SNAPSHOTS["2deab376"]["heliotrope.builtin.passes:Passes"] == "model, device, ranks, smoothing"
+def test_the_snapshots_have_the_documented_functions() -> None:
     assert SNAPSHOTS["6f310474"]["heliotrope:join"].startswith("link, model, optimizer, *, name=None")
 
 

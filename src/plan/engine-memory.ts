@@ -3,7 +3,7 @@
  * the factors. `test/pytorch/gpu-trace.test.ts` holds the two equal, and compares them with traced steps.
  *
  * Every block is checkpointed here, because an island keeps more activations only in memory that is left over. A GPU is
- * assumed to have 16-bit products and fused attention.
+ * assumed to have bfloat16 products and fused attention.
  */
 
 /** Bits per frozen weight. 16 stands for the format in which the base is published. */
@@ -58,10 +58,9 @@ export interface Workload {
 export const NF4_BYTES = 0.5625;
 /** The weights that are dequantized at once, and the logits and attention scores of one chunk. */
 export const CHUNK = 2 ** 26;
-const CHUNKED_VOCABULARY = 2 ** 14;
-const [HALF_SHARE, GRADIENT_SHARE] = [0.56, 0.17];
+const [BFLOAT16_SHARE, GRADIENT_SHARE] = [0.5, 0.17];
 const [BYTES_PER_LOGIT, BYTES_PER_SCORE] = [8, 16];
-const [BYTES_PER_WIDEST, BYTES_PER_ROUTED] = [8, 7];
+const [BYTES_PER_WIDEST, BYTES_PER_ROUTED] = [9, 7];
 /** Assumed: the runtime, one dequantized block and one chunk of logits. */
 const CPU_RESERVE_BYTES = 0.6e9;
 
@@ -90,19 +89,18 @@ export function stateBytes({ shape: { trained, units }, training }: Workload, sh
 
 const rowTokensOf = ({ context, objective }: Training): number => context * (objective === 'dpo' ? 2 : 1);
 
-/** The inputs of all blocks for one row. They stay on the device unless they are offloaded. */
+/** The float32 inputs of all blocks for one row. They stay on the device unless they are offloaded. */
 export const checkpointBytes = ({ shape, training }: Workload): number =>
   4 * rowTokensOf(training) * shape.width * shape.layers;
 
 /** For one row in float32: what a block keeps, and what is kept outside the blocks. */
 function rowBytes({ shape, training }: Workload): { readonly block: number; readonly outside: number } {
-  const { width, vocabularySize, savedFloats } = shape;
+  const { width, savedFloats } = shape;
   const floatBytes = 4 * rowTokensOf(training);
-  const logits = vocabularySize >= CHUNKED_VOCABULARY ? 0 : 3 * vocabularySize;
   const scores = shape.attention.kind === 'eager' ? 3 * shape.heads * training.context : 0;
   return {
     block: floatBytes * (savedFloats + scores + (training.hasDropout === true ? 2 * width : 0)),
-    outside: floatBytes * (4 * width + logits),
+    outside: floatBytes * 4 * width,
   };
 }
 
@@ -120,13 +118,14 @@ export function activationBytes(workload: Workload, { rows, offloaded, sharded }
   const { kind, window = Number.POSITIVE_INFINITY } = shape.attention;
   const isFused = kind === 'fused';
   const pairs = !isFused || window <= context ? tokens * context : 0;
-  const block = (isRl ? 1 : HALF_SHARE) * (row.block + (isFused ? 4 * pairs : 0));
+  const block = (isRl ? 1 : BFLOAT16_SHARE) * (row.block + (isFused ? 4 * pairs : 0));
   const inTransit = Math.max(
     GRADIENT_SHARE * row.block,
     BYTES_PER_WIDEST * tokens * shape.widest,
     BYTES_PER_ROUTED * tokens * shape.routedChannels,
   );
-  const held = row.outside + (isFused ? 3 : 8) * pairs + inTransit + (offloaded ? 0 : checkpointBytes(workload));
+  const stream = (isRl ? 1 : 0.5) * (row.outside + (offloaded ? 0 : checkpointBytes(workload)));
+  const held = stream + (isFused ? 3 : 8) * pairs + inTransit;
   const dequantized = 2 * Math.min(CHUNK, shape.largestMatrix);
   const logits = Math.min(CHUNK, tokens * batch * shape.vocabularySize);
   const scores = kind === 'chunked' ? BYTES_PER_SCORE * Math.min(CHUNK, shape.heads * context * tokens * batch) : 0;

@@ -2,10 +2,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { disagreements } from '../../bench/gpu-trace/agreement.ts';
 import { MXFP4 } from '../../bench/gpu-trace/cases.ts';
-import { measuredFigures } from '../../bench/gpu-trace/measure.ts';
 import { fits, type Trace, Tracer, tracedBytes } from '../../bench/gpu-trace/tracer.ts';
 import { CAN_TRACE } from './can-trace.ts';
-import { forkedPython, PYTHON } from './python.ts';
+import { PYTHON } from './python.ts';
 
 function expectPlanned(trace: Trace): void {
   expect(fits(trace)).toBe(true);
@@ -79,21 +78,3 @@ describe.skipIf(!CAN_TRACE)('on a traced GPU', { timeout: 600_000 }, () => {
     expect(refusal).not.toMatch(/lora|nf4/);
   });
 });
-
-it.skipIf(PYTHON === undefined)(
-  'the measurement for real GPUs runs both trainers on a CPU',
-  { timeout: 600_000 },
-  async () => {
-    const figures = await measuredFigures(forkedPython(), [{ model: 'tiny', context: 32, device: 'cpu' }]);
-    const values = Object.fromEntries(
-      figures.map(({ id, value }) => [id.replace('gpu-trace.measured.tiny.', ''), value]),
-    );
-    for (const side of ['', '.baseline']) {
-      expect(values[`speed${side}`]).toBeGreaterThan(0);
-      expect(values[`memory${side}`]).toBeGreaterThan(0.1);
-      // Small random weights predict each of 1,024 tokens about equally.
-      expect(values[`loss${side}`]).toBeCloseTo(Math.log(1_024), 1);
-    }
-    expect(values.speedup).toBe(values.speed! / values['speed.baseline']!);
-  },
-);

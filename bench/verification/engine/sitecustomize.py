@@ -26,15 +26,15 @@ def _skip_middle_block() -> None:
 def _use_fast_bfloat16() -> None:
     from fast_bfloat16 import FastBfloat16
 
-    from heliotrope.builtin.passes import Passes
+    from heliotrope.builtin.passes import TextPasses
 
-    real_accumulate = Passes.accumulate
+    real_accumulate = TextPasses.accumulate
 
     def accumulate(*given: Any) -> Any:
         with FastBfloat16():
             return real_accumulate(*given)
 
-    Passes.accumulate = accumulate
+    TextPasses.accumulate = accumulate
 
 
 if "HELIOTROPE_ENGINE" in os.environ:

@@ -26,14 +26,18 @@ def missing_for_triton() -> str | None:
     return " and ".join(missing) or None
 
 
+def kernels_folder() -> Path:
+    state = os.environ.get("HELIOTROPE_HOME") or os.environ.get("HELIOTROPE_STATE")
+    return Path(state or _platform.default_state_folder(), "compiled-kernels").absolute()
+
+
 def keep_compiled_kernels() -> None:
     """Have Triton and Inductor cache in the state folder, unless the user has chosen other folders.
 
     Their defaults are the home folder, which a service cannot write, and the temporary folder, which a
     service or container loses at each restart.
     """
-    state = os.environ.get("HELIOTROPE_HOME") or os.environ.get("HELIOTROPE_STATE")
-    folder = Path(state or _platform.default_state_folder(), "compiled-kernels").absolute()
+    folder = kernels_folder()
     if not _can_hold_libraries(folder):
         if os.access(os.path.expanduser("~"), os.W_OK):
             return

@@ -34,6 +34,7 @@ class Pair:
             patch.dict("os.environ", HELIOTROPE_HOME=str(folder)),
             patch.multiple(kernel_choice, is_worthwhile=lambda *_: True, missing_triton=lambda _: None),
             patch.object(kernel_choice, "speed_test", speed_test),
+            patch.object(kernel_choice.devices, "has_varlen_attention", lambda _: model_type == "llama"),
         ):
             self.fused = Learner(job, DataShape(VOCABULARY), seed=0, device=CPU, **options)
         for name, parameter in self.fused.parameters.items():

@@ -11,10 +11,9 @@ import pytest
 pytest.importorskip("transformers", reason="transformers is not installed")
 import torch
 
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.micro_batches import Divider
 from heliotrope.builtin.models import nf4, streamed
 from heliotrope.builtin.offloading import Offloading
-from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.torch.copies import BackgroundCopies
@@ -91,14 +90,13 @@ def test_the_thread_that_waits_for_a_copy_selects_its_gpu_first(monkeypatch):
 
 
 def test_sharded_gpus_pad_records_instead_of_adding_passes():
-    weights = (np.arange(2048) < np.array([[2048], [1500], [900], [300]])).astype(np.float32)
-    batch = Batch(weights, weights, weights)
     activations = Activations(24, 10**8, 10**6, row_tokens=2048)
     plan = Plan("bfloat16", 4, 24, spare_bytes=10**9, sharded=True)
 
     def count(device, plan):
-        passes = Passes(torch.nn.Identity(), device, Ranks(None), 0, activations, records=True)
-        return len(passes._micro_batches(batch, plan, may_share=False))
+        return len(
+            Divider(activations, device, Ranks(None)).by_length(np.array([2048, 1500, 900, 300]), plan)
+        )
 
     assert [count(CUDA, plan), count(CUDA, replace(plan, sharded=False)), count(CPU, plan)] == [1, 4, 4]
 

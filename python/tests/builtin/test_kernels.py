@@ -17,14 +17,14 @@ from heliotrope.builtin import kernel_choice
 from heliotrope.builtin.kernels import delta_rule, flex_attention, kernel
 from heliotrope.builtin.kernels.flex_attention import FLEX_ATTENTION
 from heliotrope.builtin.kernels.grouped_mm import GROUPED_MM
-from heliotrope.builtin.kernels.swiglu import LIGER_SWIGLU
+from heliotrope.builtin.kernels.varlen_attention import VARLEN_ATTENTION
 from heliotrope.builtin.models import frozen
 from heliotrope.builtin.models.experts import FrozenExperts
 from heliotrope.builtin.models.nf4 import Nf4Matrix
 from tests.builtin import kernel_runs
 from tests.builtin.kernel_runs import Pair
 from tests.builtin.shallow_bases import shallow_model
-from tests.builtin.tiny_bases import CPU, batch_of
+from tests.builtin.tiny_bases import BRANCHES, CPU, batch_of
 
 
 @pytest.fixture(autouse=True)
@@ -32,23 +32,33 @@ def shallow_models(monkeypatch):
     monkeypatch.setattr(kernel_runs, "tiny_model", shallow_model)
 
 
-def right(gate, up):
-    return F.silu(gate) * up
+def right(q, k, v, query_offsets, key_offsets, longest, scale, window):
+    """`flash_attn_varlen_func` as its README defines it: causal masks are aligned to the last key."""
+    rows, positions = [], []
+    for offsets in (query_offsets.long(), key_offsets.long()):
+        assert offsets.diff().max() <= longest
+        rows.append(torch.repeat_interleave(offsets.diff()))
+        positions.append(torch.arange(offsets[-1]) - offsets[1:][rows[-1]])
+    distances = positions[0][:, None] - positions[1]
+    sees = (rows[0][:, None] == rows[1]) & (distances >= 0) & (distances < (window or longest))
+    heads = (each.transpose(0, 1)[None] for each in (q, k, v))
+    return F.scaled_dot_product_attention(*heads, sees, scale=scale, enable_gqa=True)[0].transpose(0, 1)
 
 
 def offer(monkeypatch, function):
-    monkeypatch.setattr(LIGER_SWIGLU, "load", lambda: function)
+    monkeypatch.setattr(VARLEN_ATTENTION, "load", lambda: function)
 
 
-def test_a_kernel_that_passes_trains_but_does_not_validate(tmp_path, monkeypatch):
+def test_a_kernel_that_passes_trains_and_validates(tmp_path, monkeypatch):
     offer(monkeypatch, right)
     pair = Pair(tmp_path, "llama")
-    assert pair.said == ["training with Liger's SwiGLU"]
+    assert pair.said == ["training with variable-length FlashAttention"]
     calls = pair.count_calls()
-    pair.fused.evaluate([batch_of()])
-    assert not calls
-    assert pair.gradient_error() == 0
-    assert calls
+    losses = [each.evaluate([batch_of()]).loss_sum for each in (pair.fused, pair.plain)]
+    assert losses[0] == pytest.approx(losses[1], rel=1e-3)
+    assert len(calls) == pair.fused.model.layer_count
+    assert pair.gradient_error(batch_of(BRANCHES)) < 0.02
+    assert len(calls) == 2 * pair.fused.model.layer_count
 
 
 @pytest.mark.parametrize("options", [{"exact": True}, {"verifies": True}, {"precision": "float32"}])
@@ -60,31 +70,31 @@ def test_exact_steps_verifiers_and_float32_use_no_kernel(options, tmp_path, monk
 @pytest.mark.parametrize(
     ("function", "reason"),
     [
-        (lambda gate, up: 1.03 * right(gate, up), "its result has an error of 3."),
-        (lambda gate, up: right(gate, up) * torch.nan, "its result has an error of nan"),
-        (lambda gate, up: gate * gate.detach().sigmoid() * up, "its gradient has an error of"),
-        (lambda gate, up: gate @ up, "its self-test failed (Expected size"),
+        (lambda *given: 1.03 * right(*given), "its result has an error of 3."),
+        (lambda *given: right(*given) * torch.nan, "its result has an error of nan"),
+        (lambda *given: right(*given[:-1], None), "its result has an error of"),
+        (lambda q, k, *others: right(q, k.detach() + 0 * k, *others), "its gradient has an error of"),
+        (lambda q, k, *_: q @ k, "its self-test failed ("),
     ],
 )
 def test_a_wrong_kernel_is_reported_and_not_used(function, reason, tmp_path, monkeypatch):
     offer(monkeypatch, function)
     pair = Pair(tmp_path, "llama")
     [said] = pair.said
-    assert said.startswith(f"training without Liger's SwiGLU: {reason}")
+    assert said.startswith(f"training without variable-length FlashAttention: {reason}")
     assert pair.gradient_error() == 0
 
 
-@pytest.mark.parametrize(("model_type", "package"), [("llama", "liger_kernel"), ("qwen3_5_text", "fla")])
-def test_a_missing_package_is_reported(model_type, package, tmp_path, monkeypatch):
+def test_a_missing_package_is_reported(tmp_path, monkeypatch):
     class Missing:
         def find_spec(self, name, *_):
-            if name == package:
+            if name == "fla":
                 raise ModuleNotFoundError(name=name)
 
     monkeypatch.setattr(sys, "meta_path", [Missing(), *sys.meta_path])
-    pair = Pair(tmp_path, model_type)
+    pair = Pair(tmp_path, "qwen3_5_text")
     [said] = pair.said
-    assert f": {package} is not installed (run `pip install --no-deps einops fla-core" in said
+    assert ": fla is not installed (run `pip install --no-deps einops fla-core" in said
     assert pair.gradient_error() == 0
 
 
@@ -95,16 +105,16 @@ def test_a_missing_compiler_is_reported(monkeypatch):
 
 
 def test_a_step_in_which_a_kernel_fails_is_repeated_without_it(tmp_path, monkeypatch):
-    def fails_for_long_rows(gate, up):
-        if gate.shape[1] > 50:
+    def fails_for_few_tokens(q, *others):
+        if len(q) < 200:
             raise RuntimeError("out of resource: shared memory")
-        return right(gate, up)
+        return right(q, *others)
 
-    offer(monkeypatch, fails_for_long_rows)
+    offer(monkeypatch, fails_for_few_tokens)
     pair = Pair(tmp_path, "llama")
     assert pair.gradient_error() == 0
     assert pair.said[1:] == [
-        "a step failed (out of resource: shared memory); continuing without Liger's SwiGLU"
+        "a step failed (out of resource: shared memory); continuing without variable-length FlashAttention"
     ]
 
 
@@ -116,7 +126,7 @@ def test_a_kernel_that_ended_the_process_is_left_out_at_the_next_start(tmp_path,
     [said] = Pair(tmp_path, "llama").said
     assert "its last self-test did not finish" in said
     monkeypatch.setattr(kernel_choice, "_CRASH_MEMORY_S", 0)
-    assert Pair(tmp_path, "llama").said == ["training with Liger's SwiGLU"]
+    assert Pair(tmp_path, "llama").said == ["training with variable-length FlashAttention"]
 
 
 def test_a_stop_during_a_self_test_does_not_count_as_a_crash(tmp_path, monkeypatch):
@@ -130,26 +140,36 @@ def test_a_stop_during_a_self_test_does_not_count_as_a_crash(tmp_path, monkeypat
     with pytest.raises(SystemExit):
         Pair(tmp_path, "llama")
     offer(monkeypatch, right)
-    assert Pair(tmp_path, "llama").said == ["training with Liger's SwiGLU"]
+    assert Pair(tmp_path, "llama").said == ["training with variable-length FlashAttention"]
 
 
 @pytest.mark.parametrize(
     ("call_s", "said"),
     [
-        (1, "training without Liger's SwiGLU: it takes 1.50 times as long as the plain operators here"),
-        (-1, "training with Liger's SwiGLU"),
+        (
+            1,
+            "training without variable-length FlashAttention: it takes 1.50 times as long as the plain "
+            "operators here",
+        ),
+        (-1, "training with variable-length FlashAttention"),
     ],
 )
 def test_a_kernel_is_kept_only_if_it_is_faster(call_s, said, tmp_path, monkeypatch):
-    # A timing of four passes takes 8 s, and each call of the kernel adds `call_s`. One of them also compiles.
-    ticks, tokens = count(step=8), []
+    # A timing of one pass takes 4 s, and each of its two calls adds `call_s`. One of them also compiles.
+    ticks, tokens = count(step=4), []
+    monkeypatch.setattr(kernel, "_PASSES_PER_TIMING", 1)
+    monkeypatch.setattr(kernel, "_TIMINGS", 2)
     monkeypatch.setattr(
-        kernel, "perf_counter", lambda: next(ticks) + call_s * len(tokens) + 600 * (len(tokens) > 1)
+        kernel, "perf_counter", lambda: next(ticks) + call_s * len(tokens) + 600 * (len(tokens) > 2)
     )
-    offer(monkeypatch, lambda gate, up: tokens.append(gate.shape[:2].numel()) or right(gate, up))
+
+    def counted(q, k, v, *others):
+        tokens.append(len(q))
+        return right(q, k, v, *others) if len(q) < 2048 else q + (k + v).sum()
+
+    offer(monkeypatch, counted)
     pair = Pair(tmp_path, "llama", timed=True)
     assert pair.said == [said]
-    assert pair.progress[0].startswith("testing Liger's SwiGLU")
     assert tokens[-1] == 2048
 
 
@@ -157,7 +177,6 @@ def test_a_kernel_is_kept_only_if_it_is_faster(call_s, said, tmp_path, monkeypat
 def test_every_trial_runs_at_its_timed_length(model_type, tmp_path, monkeypatch):
     for module in (flex_attention, delta_rule):
         monkeypatch.setattr(module, "TIMED_TOKENS", 128)
-    monkeypatch.setattr(kernel, "_PASSES_PER_TIMING", 1)
     trials, real = [], kernel_choice.trials_of
     monkeypatch.setattr(kernel_choice, "trials_of", lambda model: trials.extend(real(model)) or [])
     Pair(tmp_path, model_type)
@@ -165,7 +184,9 @@ def test_every_trial_runs_at_its_timed_length(model_type, tmp_path, monkeypatch)
     for trial in trials:
         leaves = [each.bfloat16().requires_grad_() for each in trial.timed_example()]
         assert leaves[0].shape != trial.example()[0].shape
-        assert kernel._passes_s(trial, leaves, torch.bfloat16) > 0
+        with torch.autocast("cpu", torch.bfloat16):
+            result = trial.compute(*leaves)
+        assert all(each.isfinite().all() for each in torch.autograd.grad(result.sum(), leaves))
 
 
 def test_tuning_compiles_one_configuration_per_tile_size():

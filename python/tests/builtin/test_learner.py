@@ -17,21 +17,18 @@ import torch.multiprocessing as processes  # noqa: E402
 import torch.nn.functional as F  # noqa: E402, N812
 from safetensors.torch import save_file  # noqa: E402
 
-from heliotrope import _toolchain  # noqa: E402
 from heliotrope.builtin import devices, loss_scale, losses  # noqa: E402
 from heliotrope.builtin.data.batches import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
 from heliotrope.builtin.learner import DataShape, Learner  # noqa: E402
 from heliotrope.builtin.memory_estimate import activations_of, state_bytes  # noqa: E402
-from heliotrope.builtin.models import frozen, language_model, layers  # noqa: E402
+from heliotrope.builtin.models import frozen, layers  # noqa: E402
 from heliotrope.builtin.models.families import build_model  # noqa: E402
 from heliotrope.errors import HelioError  # noqa: E402
 from tests.builtin.reference_runs import RUNS  # noqa: E402
 
 CPU = torch.device("cpu")
 VOCABULARY = 2**9
-# Large enough for logits in chunks without `small_chunks`.
-LARGE_VOCABULARY = 2**14
 ROWS, CONTEXT, SEED = 4, 48, 7
 LORA = {"lora": {"rank": 2, "alpha": 4}}
 
@@ -39,7 +36,6 @@ LORA = {"lora": {"rank": 2, "alpha": 4}}
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the tiny models take the paths of large ones."""
-    monkeypatch.setattr(language_model, "_CHUNKED_VOCABULARY", VOCABULARY)
     monkeypatch.setattr(losses, "_CPU_CHUNK_LOGITS", 10 * VOCABULARY)
     monkeypatch.setattr(frozen, "_CPU_BLOCK_WEIGHTS", 2_500)
     monkeypatch.setattr(layers, "_SPARSE_GRADIENT_ELEMENTS", VOCABULARY)
@@ -64,19 +60,17 @@ def pair(
     job: dict[str, Any],
     folder: Path,
     stored: torch.dtype = torch.float32,
-    *,
-    vocabulary: int = VOCABULARY,
     **options: Any,
 ) -> tuple[Learner, Any]:
     """A learner, and an ordinary float32 module with the same random weights."""
     torch.manual_seed(0)
-    plain = build_model(job, vocabulary, [], 0)
+    plain = build_model(job, VOCABULARY, [], 0)
     for parameter in plain.parameters():
         parameter.data = (0.2 * torch.randn_like(parameter) + (parameter.ndim == 1)).to(stored).float()
     base = {name: p.data.to(stored) for name, p in plain.named_parameters() if not p.requires_grad}
     file = folder / "base.safetensors"
     save_file(base, file)
-    learner = Learner(job, DataShape(vocabulary), seed=SEED, device=CPU, base=file, **options)
+    learner = Learner(job, DataShape(VOCABULARY), seed=SEED, device=CPU, base=file, **options)
     for name, parameter in learner.parameters.items():
         parameter.data.copy_(plain.get_parameter(name))
     return learner, plain
@@ -88,9 +82,14 @@ def plain_loss(plain: Any, batch: Batch, dropout: Any = None, smoothing: float =
     return F.cross_entropy(logits.flatten(0, 1), targets.flatten(), label_smoothing=smoothing)
 
 
+def first_masks(model: Any) -> Any:
+    masks = DropoutMasks(SEED, 0.1, 1, (ROWS, CONTEXT), model.dropout_widths)
+    return masks.of(0, CPU, *np.indices((ROWS, CONTEXT), sparse=True))
+
+
 def plain_step(plain: Any, *, bfloat16: bool = False) -> tuple[float, torch.Tensor]:
     """The first step's loss and flat gradient."""
-    dropout = DropoutMasks(SEED, 0.1, 1, (ROWS, CONTEXT), plain.dropout_widths).of(0, slice(None), CPU)
+    dropout = first_masks(plain)
     with torch.autocast("cpu", torch.bfloat16, enabled=bfloat16):
         loss = plain_loss(plain, batch_of(), dropout, 0.1)
     gradients = torch.autograd.grad(loss, [p for p in plain.parameters() if p.requires_grad])
@@ -138,6 +137,27 @@ def limit_memory(learner: Learner, fits: Callable[[int], bool]) -> None:
 @pytest.mark.parametrize("recompute", [False, True])
 def test_logits_in_chunks_give_the_plain_gradient(architecture: str, recompute: bool, tmp_path: Path) -> None:
     assert_same_step(*pair(job_of(architecture, recompute=recompute), tmp_path))
+
+
+@pytest.mark.parametrize("architecture", ["llama", "gpt2"])
+def test_packed_records_get_the_dropout_masks_of_their_rows(architecture: str, tmp_path: Path) -> None:
+    assert_same_step(*pair(job_of(architecture) | {"data": {"packing": False}}, tmp_path))
+
+
+@pytest.mark.parametrize("targets", [["q_proj", "v_proj", "up_proj"], ["o_proj"]])
+@pytest.mark.parametrize("quantization", ["none", "int8"])
+def test_joined_matrices_may_have_adapters_for_only_some_rows(
+    targets: list[str], quantization: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Room for the three matrices of attention, and not for the two of the MLP.
+    monkeypatch.setattr(frozen, "_CPU_BLOCK_WEIGHTS", 3 * 32 * 32)
+    model = {"lora": {**LORA["lora"], "targets": targets}, "quantization": quantization}
+    learner, plain = pair(job_of(model=model), tmp_path)
+    block = learner.model.blocks[0]
+    assert (len(block.self_attn.q_proj.frozen.joined.values), block.mlp.gate_proj.frozen.joined) == (96, None)
+    if quantization == "int8":
+        round_to_int8(plain)
+    assert_same_step(learner, plain)
 
 
 @pytest.mark.parametrize("architecture", ["llama", "gpt2"])
@@ -218,23 +238,13 @@ def test_automatic_float16_is_given_up_if_activations_overflow(
     assert said == ["float16 overflowed; continuing with float32, micro-batches of 4 rows"]
 
 
-def test_a_gpu_says_what_compilation_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_toolchain, "missing_for_triton", lambda: "a C compiler (gcc)")
-    monkeypatch.setattr(Learner, "_allocate", lambda *_: None)
-    said: list[str] = []
-    options: dict[str, Any] = {"compile": True, "exact": True, "memory_bytes": 10**9, "report": said.append}
-    learner = Learner(job_of(), DataShape(VOCABULARY), seed=SEED, device=torch.device("xpu"), **options)
-    assert not learner.plan.compiled
-    assert said == ["training without torch.compile, which needs a C compiler (gcc)"]
-
-
 def test_repeats_a_step_that_runs_out_of_memory(tmp_path: Path) -> None:
     said: list[str] = []
     learner, plain = pair(job_of(), tmp_path, report=said.append)
     tried: list[int] = []
     limit_memory(learner, lambda rows: tried.append(rows) or len(tried) > 3)
     assert_same_step(learner, plain)
-    assert tried[:4] == [4, 2, 1, 1]
+    assert tried[:4] == [3, 2, 1, 1]
     assert learner.steps == 1
     assert said == [
         "ran out of memory; continuing with float32, micro-batches of 1 row, "
@@ -258,16 +268,16 @@ def test_refuses_a_model_that_can_never_fit() -> None:
 
 @pytest.mark.usefixtures("forked_children")
 def test_ranks_adopt_the_plan_of_the_rank_with_least_memory(tmp_path: Path) -> None:
-    processes.spawn(_run_out_on_rank_1, (tmp_path,), nprocs=2)
+    processes.spawn(_run_out_on_rank_0, (tmp_path,), nprocs=2)
 
 
-def _run_out_on_rank_1(rank: int, folder: Path) -> None:
+def _run_out_on_rank_0(rank: int, folder: Path) -> None:
     torch.set_num_threads(1)
     dist.init_process_group("gloo", (folder / "store").as_uri(), rank=rank, world_size=2)
     (folder / str(rank)).mkdir()
-    learner, plain = pair(job_of(), folder / str(rank), vocabulary=LARGE_VOCABULARY, ranks=dist.group.WORLD)
+    learner, plain = pair(job_of(), folder / str(rank), ranks=dist.group.WORLD)
     assert learner.plan.micro_rows == 2
-    limit_memory(learner, lambda rows: rank == 0 or (rows == 1 and learner.steps == 0))
+    limit_memory(learner, lambda rows: rank == 1 or (rows == 1 and learner.steps == 0))
     assert_same_step(learner, plain)
     assert learner.plan.micro_rows == 1
     with pytest.raises(HelioError, match="ran out of memory"):
@@ -275,22 +285,10 @@ def _run_out_on_rank_1(rank: int, folder: Path) -> None:
     dist.destroy_process_group()
 
 
-def test_continues_without_a_compiler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def backend(*_: object) -> None:
-        raise FileNotFoundError("no C++ compiler")
-
-    real, said = torch.compile, []
-    monkeypatch.setattr(torch, "compile", lambda function: real(function, backend=backend))
-    learner, plain = pair(job_of(), tmp_path, compile=True, report=said.append)
-    assert_same_step(learner, plain)
-    assert not learner.plan.compiled
-    assert [sentence.startswith("torch.compile failed") for sentence in said] == [True]
-
-
 @pytest.mark.parametrize("architecture", ["llama", "gpt2"])
 def test_memory_estimates_match_what_pytorch_keeps(architecture: str, tmp_path: Path) -> None:
     job = job_of(architecture, {"width": 64, "layers": 4})
-    learner, _ = pair(job, tmp_path, vocabulary=LARGE_VOCABULARY)
+    learner, _ = pair(job, tmp_path)
     moments = [value for value in learner.state().values() if isinstance(value, torch.Tensor)]
     weights = list(learner.parameters.values())
     assert state_bytes(learner.model, job) == sum(each.nbytes for each in [*weights, *weights, *moments])
@@ -301,9 +299,8 @@ def test_memory_estimates_match_what_pytorch_keeps(architecture: str, tmp_path: 
         saved[tensor.untyped_storage().data_ptr()] = tensor.untyped_storage().nbytes()
         return tensor
 
-    masks = DropoutMasks(SEED, 0.1, 1, (ROWS, CONTEXT), learner.model.dropout_widths)
     with torch.autograd.graph.saved_tensors_hooks(pack, lambda tensor: tensor):
-        learner.model.hidden(torch.from_numpy(batch_of().inputs), masks.of(0, slice(None), CPU))
+        learner.model.hidden(torch.from_numpy(batch_of().inputs), first_masks(learner.model))
     saved_bytes = sum(saved.values()) - sum(p.nbytes for p in weights if p.data_ptr() in saved)
     assert saved_bytes < activations_of(learner.model, job, ()).bytes_of(learner.plan) < 1.5 * saved_bytes
 

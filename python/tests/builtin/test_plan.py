@@ -150,7 +150,7 @@ def test_sharded_gpus_checkpoint_before_they_add_passes(monkeypatch: pytest.Monk
     # A row keeps 2.5 GB, or 0.34 GB if all 24 layers are checkpointed. 2.8 GB may be filled.
     whole = Workload(True, 1, 10**9, 16 * GB, 0, 0, Activations(24, GB // 10, GB // 100))
     sharded = replace(whole, sharded=True)
-    plans = [choose_plan(job_of(), each, CUDA, 20 * GB, compile=False) for each in (whole, sharded)]
+    plans = [choose_plan(job_of(), each, CUDA, 20 * GB) for each in (whole, sharded)]
     assert [(plan.micro_rows, plan.checkpointed_layers) for plan in plans] == [(1, 0), (8, 24)]
     # With room for 14 GB, one pass needs 9 checkpoints. They are also the first to grow after a failure.
     plan = choose_plan(job_of(), sharded, CUDA, 36 * GB)
@@ -198,19 +198,6 @@ def test_the_run_file_overrides_the_choice_of_quantization(monkeypatch: pytest.M
     assert choose_plan(job_of(), LARGE, CPU, 80 * GB).quantized
     assert not choose_plan(job_of(quantization="none"), LARGE, CPU, 80 * GB).quantized
     assert choose_plan(job_of(quantization="int8"), LARGE, CUDA, 80 * GB).quantized
-
-
-@pytest.mark.parametrize("has_triton", [False, True])
-def test_compiles_long_runs_of_large_models_on_a_gpu(
-    has_triton: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fake_gpu(monkeypatch, major=8)
-    monkeypatch.setattr(devices, "find_spec", lambda _: has_triton or None)
-    job = {**job_of(quantization="none"), "stop": {"steps": 5_000}}
-    assert choose_plan(job, LARGE, CUDA, 80 * GB).compiled == has_triton
-    assert not choose_plan(job, LARGE, CUDA, 80 * GB, compile=False).compiled
-    assert not choose_plan(job, SMALL, CUDA, 80 * GB).compiled
-    assert not choose_plan(job, LARGE, CPU, 80 * GB).compiled
 
 
 def test_different_gpus_share_one_plan() -> None:

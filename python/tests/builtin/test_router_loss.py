@@ -44,7 +44,7 @@ def assert_adds_router_gradient(train, records, weights, folder, **settings):
 
 @pytest.mark.parametrize("packing", [False, True])
 def test_changes_the_gradient_but_no_reported_loss(packing, tmp_path):
-    """Without packing, each micro-batch has records of one length. With it, one pass has all, padded."""
+    """Records share one sequence. With `data.packing`, they are padded like windows of a text."""
 
     def train(learner):
         return learner.evaluate([batch_of()]).loss_sum, learner.step(batch_of()).loss

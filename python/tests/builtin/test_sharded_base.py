@@ -5,7 +5,7 @@ import torch
 
 from heliotrope.builtin.models.base_file import StoredForm, stored_form
 from heliotrope.builtin.models.layers import Dense
-from heliotrope.builtin.models.weights import frozen_bytes, materialize
+from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
 from tests.builtin.tiny_bases import CPU, tiny_model
 
 
@@ -30,7 +30,8 @@ def test_an_index_stands_for_its_shards(streamed, tmp_path):
     assert frozen_bytes(model, index, quantized=False) == sum(each.stat().st_size for each in shards)
     assert stored_form({"model": {}}, index) == StoredForm()
 
-    materialize(model, CPU, index, quantized=False, streamed=streamed)
+    allocate(model, CPU, index)
+    load_matrices([model], CPU, index, Holding(streamed_rows=streamed), print)
     for name, linear in linears.items():
         found = model.get_submodule(f"model.{name}")(torch.eye(linear.in_features))
         torch.testing.assert_close(found, linear.weight.T)

@@ -207,11 +207,11 @@ def _dpo_and_grpo(folder: Path) -> None:
     held = sum(each.numel() for each in (*reference.parameters(), *reference.buffers()))
     assert held < 0.1 * sum(p.numel() for p in model.parameters())
     assert_trains_alike(sharded, whole, batch_of(pairs=2), steps=2)
-    # Two ranks have a prefix tree each. Then only one could, and so neither does.
+    # Both ranks share a prefix. Then only one does.
     passes = computed_tokens(sharded.model)
     assert_same_step(sharded, whole, batch_of(BRANCHES, pairs=2))
     assert_same_step(sharded, whole, batch_of([*BRANCHES[2:], *RECORDS[2:]], pairs=2))
-    assert len(passes) == 1 + 2
+    assert len(passes) == 2
 
     sharded, whole = pair(job, folder, model)
     lengths = [[prompt, len(ids) - prompt] for ids, prompt in RECORDS[::2]]
@@ -359,6 +359,7 @@ def _bfloat16(folder: Path) -> None:
     for job, model in cases:
         job["inner"]["precision"] = "bfloat16"
         # With one token, nearly all 16-bit values are weights.
+        job["data"] = {"packing": True}
         job["context"], batch = 2, batch_of([(RECORDS[0][0][:2], 1)])
         batch = Batch(batch.inputs[:, :2], batch.targets[:, :2], batch.weights[:, :2])
         (folder / "base.safetensors").unlink(missing_ok=True)
@@ -378,7 +379,9 @@ def _choices(folder: Path) -> None:
     assert not learner_of(adapted, folder).plan.sharded
 
     said: list[str] = []
-    assert not learner_of(own_job(), folder, compile=True, report=said.append).plan.compiled
+    learner = learner_of(own_job(), folder, compile=True, report=said.append)
+    learner.step(batch_of())
+    assert not learner.plan.compiled
     del FSDPModule.reset_iter_state
     assert not learner_of(own_job(), folder, report=said.append).plan.sharded
     assert said[0] == "training without torch.compile, which a sharded model does not use"

@@ -72,7 +72,7 @@ def test_all_weights(model_type, tmp_path):
     assert learner.parameters.keys() == dict(model.named_parameters()).keys()
     assert_trains_like(learner, model)
     # These three have linear attention or convolutions.
-    assert learner.model.shares_prefixes == (model_type not in ("qwen3_5_text", "qwen3_5_moe_text", "lfm2"))
+    assert learner.model.packs == (model_type not in ("qwen3_5_text", "qwen3_5_moe_text", "lfm2"))
 
 
 @pytest.mark.parametrize("model_type", MODEL_TYPES if IS_SOAK else DISTINCT_TYPES)

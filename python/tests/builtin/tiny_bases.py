@@ -69,11 +69,13 @@ def all_linear(model):
     return LORA | {"targets": sorted({name.rpartition(".")[2] for name in linear})}
 
 
-def learner_of(job, model, folder):
+def learner_of(job, model, folder, **options):
     """Trained base tensors start from `model`; adapters are random."""
     tensors = tensors_of(model)
     save_file(tensors, folder / "base.safetensors")
-    learner = Learner(job, DataShape(VOCABULARY), seed=0, device=CPU, base=folder / "base.safetensors")
+    learner = Learner(
+        job, DataShape(VOCABULARY), seed=0, device=CPU, base=folder / "base.safetensors", **options
+    )
     torch.manual_seed(1)
     for name, parameter in learner.parameters.items():
         parameter.data.copy_(tensors.get(name, 0.03 * torch.randn_like(parameter)))

@@ -62,7 +62,8 @@ def install() -> Any:
     torch.nn.Module.to = _moved(torch.nn.Module.to)
     install_properties()
     devices.release_cache = lambda _: None
-    # A self-test needs values. The plain operators are what the memory plan assumes.
+    # A self-test needs values. `trace.Case` says which kernels are used.
+    kernel_choice._tested = lambda trial, *_: trial.kernel.load()
     kernel_choice.is_worthwhile = lambda *_: False
 
     # Offloading pins memory only for a device module that is available.

@@ -27,6 +27,7 @@ from heliotrope.builtin import learner as learner_module
 from heliotrope.builtin import preflight
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.builtin.memory_estimate import workload_of
+from heliotrope.builtin.models import layers as model_layers
 from heliotrope.builtin.plan import Plan, Workload, choose_plan
 from heliotrope.builtin.preflight import GPU_RESERVE_BYTES
 from heliotrope.errors import HelioError
@@ -46,6 +47,8 @@ class Case:
     context: int
     # Tokens of each record; by default the context.
     length: int | None = None
+    # With `whole`: the tokens of each record of a whole step, instead of one micro-batch of `length`.
+    lengths: Sequence[int] | None = None
     # Instead of the model's own number.
     layers: int | None = None
     # With `planOnly`: the GPUs that preflight counts on.
@@ -57,6 +60,9 @@ class Case:
     # Trace all layers, with the learner's own plan and its recovery from running out of memory. Only this
     # and `baseline` count operators, synchronizations and traffic.
     whole: bool = False
+    # With `whole`: use FlashAttention, as on Linux. Otherwise attention is that of Windows, which the memory
+    # plan assumes.
+    flash: bool = False
     # With `whole`: memory that another program takes after the plan is made.
     takenGiB: float = 0  # noqa: N815
     # Trace `transformers` with PEFT instead, without checkpointing or a memory limit.
@@ -76,6 +82,8 @@ class Tracer:
         """The plan, preflight's answer and the counts, which are for one micro-batch and its update."""
         host = _platform.HostMemory(int(case.hostGB * 1e9), int(case.hostGB * 1e9))
         _platform.host_memory = lambda: host
+        model_layers._HAS_FLASH_ATTENTION = case.flash
+        torch.backends.cuda.is_flash_attention_available = lambda: case.flash
         changes, length = json.dumps(case.changes or {}), case.length or case.context
         job, model, workloads = _built(case.model, case.layers, case.context, changes, case.hostGB)
         if case.baseline:
@@ -99,12 +107,12 @@ class Tracer:
                 preflight.check_job(job, CUDA, card_bytes, case.gpus)
         except HelioError as error:
             return facts | {"refusal": str(error)}
-        plan = choose_plan(job, workload, CUDA, free_bytes, exact="rl" in job, compile=False)
+        plan = choose_plan(job, workload, CUDA, free_bytes, exact="rl" in job)
         rows = max(1, min(job["batch"], workload.activations.pass_tokens(plan) // length))
         counts: Counts = {}
         if case.whole:
             limit_bytes = free_bytes - int(case.takenGiB * 2**30)
-            plan, counts = self._trace(job, rows, length, None, free_bytes, limit_bytes)
+            plan, counts = self._trace(job, case.lengths or [length] * rows, None, free_bytes, limit_bytes)
         own = workload.activations.for_tokens(plan, rows * length)
         if not (case.whole or case.planOnly):
             counts = self._from_kinds(case, changes, model, replace(own, spare_bytes=0), rows, length)
@@ -155,19 +163,18 @@ class Tracer:
     ) -> Counts:
         config = MODELS[model].config(len(types)) | ({} if types[0] is None else {"layer_types": list(types)})
         job = job_of(config, context, json.loads(changes))
-        return self._trace(job, plan.micro_rows, length, plan, 2**50, 2**50)[1]
+        return self._trace(job, [length] * plan.micro_rows, plan, 2**50, 2**50)[1]
 
     def _trace(
         self,
         job: dict[str, Any],
-        rows: int,
-        length: int,
+        lengths: Sequence[int],
         plan: Plan | None,
         free_bytes: int,
         limit_bytes: int,
     ) -> tuple[Plan, Counts]:
         # Building checks a tiny copy of the model, which needs real values.
-        model, batch = meta_model(job), records(rows, length, job["context"])
+        model, batch = meta_model(job), records(lengths, job["context"])
         if hasattr(model, "_logit_scale"):
             model._logit_scale = 1
         with (
@@ -197,7 +204,7 @@ class Tracer:
     def _trace_baseline(self, name: str, layers: int, length: int) -> Counts:
         model = baseline_model(job_of(MODELS[name].config(layers), length))
         with self._counting() as counter:
-            step, batch = baseline_step(model, CUDA), records(1, length, length)
+            step, batch = baseline_step(model, CUDA), records([length], length)
             # The first step allocates the optimizer state.
             for _ in range(2):
                 counter.restart()

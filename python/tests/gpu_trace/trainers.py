@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,11 +24,10 @@ def meta_model(job: dict[str, Any]) -> Any:
         return build_model(job, 0, [], 0)
 
 
-def write_base(model: Any, folder: Path, published: str | None = None, *, filled: bool = False) -> Path:
-    """A safetensors file with the frozen tensors of `model` in bfloat16.
+def write_base(model: Any, folder: Path, published: str | None = None) -> Path:
+    """A sparse safetensors file with the frozen tensors of `model` in bfloat16.
 
     :param published: `mxfp4` stores the experts as gpt-oss does, and `fp8` the layers' matrices as Qwen3 does
-    :param filled: repeat random bfloat16 values, instead of leaving the file sparse
     """
     header: dict[str, Any] = {}
     end = 0
@@ -44,10 +43,6 @@ def write_base(model: Any, folder: Path, published: str | None = None, *, filled
     text, file = json.dumps(header).encode(), folder / "base.safetensors"
     with file.open("wb") as written:
         written.write(len(text).to_bytes(8, "little") + text)
-        if filled:
-            # A prime length, so that no two rows are equal.
-            values = (0.02 * torch.randn(1_000_003)).bfloat16().view(torch.uint8).numpy().tobytes()
-            written.writelines([values] * math.ceil(end / len(values)))
         written.truncate(8 + len(text) + end)
     return file
 
@@ -62,12 +57,11 @@ def _parts(name: str, shape: torch.Size, published: str | None) -> list[tuple[st
     return [("", "BF16", [*shape])]
 
 
-def records(rows: int, length: int, context: int) -> Batch:
+def records(lengths: Sequence[int], context: int) -> Batch:
     """The second half of each record is trained on."""
-    tokens = np.random.default_rng(0).integers(0, 1000, (rows, context))
-    weights = np.zeros(tokens.shape, np.float32)
-    weights[:, length // 2 : length] = 1
-    return Batch(tokens, tokens, weights)
+    tokens = np.random.default_rng(0).integers(0, 1000, (len(lengths), context))
+    ends, positions = np.array(lengths)[:, None], np.arange(context)
+    return Batch(tokens, tokens, ((ends // 2 <= positions) & (positions < ends)).astype(np.float32))
 
 
 def baseline_model(job: dict[str, Any]) -> Any:
@@ -80,7 +74,7 @@ def baseline_model(job: dict[str, Any]) -> Any:
         return peft.get_peft_model(library_model(job["model"]["config"]), settings).train()
 
 
-def baseline_step(model: Any, device: torch.device, micro_rows: int = 1) -> Callable[[Batch], float]:
+def baseline_step(model: Any, device: torch.device) -> Callable[[Batch], float]:
     """Gives `model` random values. The step is `Trainer`'s with `bf16=True`, and returns a loss."""
     for module in model.modules():
         for name, meta in list(module.named_parameters(recurse=False)):
@@ -92,13 +86,11 @@ def baseline_step(model: Any, device: torch.device, micro_rows: int = 1) -> Call
     optimizer = torch.optim.AdamW(trained, fused=True)
 
     def step(batch: Batch) -> float:
-        for row in range(0, len(batch.inputs), micro_rows):
-            rows = slice(row, row + micro_rows)
-            tokens = torch.from_numpy(batch.inputs[rows]).to(device)
-            labels = torch.from_numpy(np.where(batch.weights > 0, batch.targets, -100)[rows])
-            with torch.autocast(device.type, torch.bfloat16):
-                loss = model(input_ids=tokens, labels=labels.to(device), use_cache=False).loss
-            loss.backward()
+        tokens = torch.from_numpy(batch.inputs).to(device)
+        labels = torch.from_numpy(np.where(batch.weights > 0, batch.targets, -100))
+        with torch.autocast(device.type, torch.bfloat16):
+            loss = model(input_ids=tokens, labels=labels.to(device), use_cache=False).loss
+        loss.backward()
         torch.nn.utils.clip_grad_norm_(trained, 1)
         optimizer.step()
         optimizer.zero_grad()

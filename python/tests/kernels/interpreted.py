@@ -1,4 +1,4 @@
-"""The real Liger Kernel and flash-linear-attention in Triton's CPU interpreter, which has no bfloat16.
+"""The real flash-linear-attention in Triton's CPU interpreter, which has no bfloat16.
 
 `test/real/kernels.test.ts` installs them and runs this file, in a process of its own.
 """
@@ -69,12 +69,9 @@ def saved_bytes(trial):
     return sum(each.nbytes() for each in storages.values())
 
 
-@pytest.mark.parametrize(
-    ("model_type", "title"), [("llama", "Liger's SwiGLU"), ("qwen3_5_text", "flash-linear-attention")]
-)
-def test_passes_its_self_test_gives_the_same_gradient_and_saves_less(model_type, title, tmp_path):
-    pair = Pair(tmp_path, model_type, "float16")
-    assert pair.said == [f"training with {title}"]
+def test_passes_its_self_test_gives_the_same_gradient_and_saves_less(tmp_path):
+    pair = Pair(tmp_path, "qwen3_5_text", "float16")
+    assert pair.said == ["training with flash-linear-attention"]
     calls = pair.count_calls()
     assert pair.gradient_error(batch_of(RECORDS[1:2])) < 0.01
     assert calls

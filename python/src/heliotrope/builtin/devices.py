@@ -1,6 +1,6 @@
 """The differences between PyTorch's devices: selection, precision, free memory, compilers and collectives.
 
-ROCm builds of PyTorch call AMD GPUs `cuda`. Only the CPU branches have run on real hardware.
+ROCm builds of PyTorch call AMD GPUs `cuda`. Only the CPU's and NVIDIA's branches have run on real hardware.
 """
 
 from __future__ import annotations
@@ -72,6 +72,8 @@ def select_device(name: str | None) -> torch.device:
             "Choose a lower index, and start at most one rank per GPU.",
         )
     module.set_device(index)
+    # See `attention_shapes`.
+    torch.backends.cuda.enable_cudnn_sdp(False)
     _toolchain.keep_compiled_kernels()
     if kind == "cuda" and _platform.IS_WINDOWS:
         # NVIDIA's Windows driver spills into system memory, which is very slow, instead of failing.
@@ -163,6 +165,12 @@ def _can_fuse_attention(device: torch.device) -> bool:
     return cuda.can_use_flash_attention(call) or cuda.can_use_efficient_attention(call)
 
 
+def has_varlen_attention(device: torch.device) -> bool:
+    """Whether FlashAttention runs here. The Windows builds lack it, as do the GPUs before Ampere."""
+    is_built = device.type == "cuda" and torch.backends.cuda.is_flash_attention_available()
+    return is_built and has_fast_bfloat16(device)
+
+
 def has_fused_adamw(device: torch.device) -> bool:
     """The fused kernel computes in float64, which Intel's Arc A-series lacks."""
     return device.type != "xpu" or bool(_properties(device).has_fp64)
@@ -185,6 +193,21 @@ def tf32(is_allowed: bool) -> Iterator[None]:
         yield
     finally:
         matmul.allow_tf32, cudnn.allow_tf32 = before
+
+
+@contextmanager
+def attention_shapes(*, are_fixed: bool) -> Iterator[None]:
+    """Allow cuDNN's attention only for fixed shapes.
+
+    PyTorch prefers it on Hopper and Blackwell. It plans each new shape for up to a second, and keeps
+    megabytes of host memory for each plan.
+    """
+    before = torch.backends.cuda.cudnn_sdp_enabled()  # type: ignore[no-untyped-call]
+    torch.backends.cuda.enable_cudnn_sdp(are_fixed)
+    try:
+        yield
+    finally:
+        torch.backends.cuda.enable_cudnn_sdp(before)
 
 
 def free_bytes(device: torch.device) -> int:

@@ -34,7 +34,7 @@ def download_format(
     free_bytes = devices.total_bytes(device) if memory_bytes is None else memory_bytes
     free_bytes -= 0 if device.type in ("cpu", "mps") else GPU_RESERVE_BYTES
     # An RL learner computes exactly, so only the run file can quantize its base.
-    bits = choose_plan(job, workload, device, free_bytes, exact="rl" in job, compile=False).bits
+    bits = choose_plan(job, workload, device, free_bytes, exact="rl" in job).bits
     if bits is None:
         return None
     names = {4: "nf4", 8: "int8"}

@@ -43,8 +43,13 @@ class DropoutMasks:
         if seed != self._seed:
             self._seed, self._first = seed, -1
 
-    def of(self, step: int, rows: slice | NDArray[np.intp], device: torch.device) -> Dropout | None:
-        """The masks for `rows` of the step's full batch; None if dropout is off."""
+    def of(
+        self, step: int, device: torch.device, rows: NDArray[np.int64], *positions: NDArray[np.int64]
+    ) -> Dropout | None:
+        """The masks for `rows` of the step's full batch; None if dropout is off.
+
+        :param positions: for text, those of the tokens in their rows. Both broadcast to the tokens' shape.
+        """
         if self.is_off:
             return None
         first = step - step % _STEPS_AT_ONCE
@@ -55,14 +60,11 @@ class DropoutMasks:
         count = int(np.prod(self._shape))
         residues = []
         for place, width in enumerate(self._widths):
-            by_row = drawn[:count, :, place].T.reshape(-1, *self._shape[1:], 1)
-            # All rows of a micro-batch use the same column values.
-            by_column = drawn[count : count + width, :, place].T.reshape(
-                -1, *(1 for _ in self._shape[1:]), width
-            )
-            pair = by_row[rows], np.repeat(by_column, self._shape[0], axis=0)[rows]
+            by_row = drawn[:count, :, place].T.reshape(-1, *self._shape[1:], 1)[rows, *positions]
+            pair = by_row, drawn[count : count + width, :, place].T
             residues.append(tuple(torch.from_numpy(np.ascontiguousarray(part)).to(device) for part in pair))
-        return Dropout(self._rate, residues)  # type: ignore[arg-type]
+        # All rows of a micro-batch use the same column values.
+        return Dropout(self._rate, residues, torch.from_numpy(rows // self._shape[0]).to(device))  # type: ignore[arg-type]
 
     def _draw(self, first: int) -> NDArray[np.uint32]:
         steps = np.arange(first, first + _STEPS_AT_ONCE)[:, None, None]

@@ -1,7 +1,7 @@
 """Chooses the maintained kernels (`kernels/`) that a learner's 16-bit passes use on a GPU.
 
 Each kernel must first be accurate and faster on the device, with the model's own widths. The plain operators
-are the fallback, which the memory plan assumes and verifiers use. No kernel has run on a real GPU.
+are the fallback, which the memory plan assumes and verifiers use.
 
 The self-test runs in this process, because a provider would take a child process on the GPU for its owner's
 program, and pause.
@@ -15,8 +15,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import numpy as np
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from heliotrope import _interruption, _platform, _toolchain
 from heliotrope._interruption import StepInterruptedError
@@ -24,12 +25,21 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.kernels.delta_rule import delta_rule_trial
 from heliotrope.builtin.kernels.flex_attention import flex_attention_trial, has_sinks
 from heliotrope.builtin.kernels.grouped_mm import grouped_mm_trial
-from heliotrope.builtin.kernels.kernel import Function, Kernel, SelfTestError, Trial, self_test, speed_test
-from heliotrope.builtin.kernels.swiglu import swiglu_trial
+from heliotrope.builtin.kernels.kernel import (
+    TIMED_TOKENS,
+    Function,
+    Kernel,
+    SelfTestError,
+    Trial,
+    self_test,
+    speed_test,
+)
+from heliotrope.builtin.kernels.varlen_attention import VARLEN_ATTENTION
 from heliotrope.builtin.models.attention import chunked_modules, eager_attention_of
-from heliotrope.builtin.models.decoder import SwiGluMlp
 from heliotrope.builtin.models.experts import holds_experts
+from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.libraries import install_command, summary_of
+from heliotrope.builtin.models.packed import Packed
 from heliotrope.builtin.plan import Plan
 from heliotrope.errors import HelioError
 
@@ -50,13 +60,16 @@ class Kernels:
         self._functions: dict[Kernel, Function] = {}
         self._may_repeat = False
 
-    def choose(self, model: nn.Module, device: torch.device, plan: Plan) -> None:
+    def choose(self, model: nn.Module, device: torch.device, plan: Plan, *, records: bool) -> None:
         """:param model: on the meta device, so that the self-tests have the GPU's memory"""
         dtype = devices.HALF_TYPES.get(plan.precision)
-        # The compiler fuses operators itself.
-        if dtype is None or plan.compiled or not is_worthwhile(model, device):
+        if dtype is None:
             return
-        self._test(trials_of(model), device, dtype)
+        trials = trials_of(model) if is_worthwhile(model, device) else []
+        is_packed = records and isinstance(model, LanguageModel) and model.packs and model.fused_heads > 0
+        if is_packed and devices.has_varlen_attention(device):
+            trials.append(varlen_attention_trial(*model.attention_shape))  # type: ignore[misc]
+        self._test(trials, device, dtype)
         devices.release_cache(device)
         if self._functions:
             self._report(f"training with {self._titles()}")
@@ -98,9 +111,8 @@ def is_worthwhile(model: nn.Module, device: torch.device) -> bool:
 
 
 def trials_of(model: nn.Module) -> list[Trial]:
-    """One for each kernel that the model can use."""
+    """One for each kernel that a large model can use, whatever its data."""
     trials = [
-        *(swiglu_trial(each.up_proj.outputs) for each in model.modules() if isinstance(each, SwiGluMlp)),
         *(flex_attention_trial(m, eager_attention_of(m)) for m in chunked_modules(model) if has_sinks(m)),
         *filter(None, map(delta_rule_trial, model.modules())),
         *(
@@ -113,6 +125,21 @@ def trials_of(model: nn.Module) -> list[Trial]:
     for trial in trials:
         first.setdefault(trial.kernel, trial)
     return list(first.values())
+
+
+def varlen_attention_trial(heads: int, key_heads: int, width: int) -> Trial:
+    """Rows of unequal length, of which two share a prefix; with a window and without."""
+
+    def compute(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
+        tokens = np.arange(q.shape[1])
+        first, second, *others = np.split(tokens, len(tokens) * np.array([7, 10, 12, 19, 20]) // 32)
+        packed = Packed([first, np.concatenate([first[:-3], second]), *others], q.device, shares=True)
+        return torch.stack([packed.attend(q, k, v, None, window) for window in (None, 50)])
+
+    def example(tokens: int = 320) -> list[Tensor]:
+        return [torch.randn(1, tokens, count, width) for count in (heads, key_heads, key_heads)]
+
+    return Trial(VARLEN_ATTENTION, compute, example, 3, lambda: example(TIMED_TOKENS))
 
 
 def missing_triton(device: torch.device) -> str | None:
@@ -141,7 +168,7 @@ def _tested(trial: Trial, device: torch.device, dtype: torch.dtype, say: Callabl
             reason = str(error)
         except ModuleNotFoundError as error:
             package = (error.name or "it").partition(".")[0]
-            command = install_command("--no-deps einops fla-core liger-kernel")
+            command = install_command("--no-deps einops fla-core")
             reason = f"{package} is not installed (run {command})"
         except Exception as error:
             reason = f"its self-test failed ({summary_of(error)})"

@@ -2,13 +2,15 @@
 
 Each step accumulates gradients over micro-batches (`passes.py`), clips their norm, and updates the model.
 `plan.py` chooses how; a step that runs out of memory is repeated with a smaller plan. `training_state.py` has
-the gradients and optimizers. Ranks that cannot each hold them pool their memory (`sharding/`).
+the gradients and optimizers. Ranks that cannot each hold them pool their memory (`sharding/`). `tuning.py`
+decides whether to compile.
 """
 
 from __future__ import annotations
 
 import gc
 import math
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -20,7 +22,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from heliotrope import _platform, _toolchain
+from heliotrope import _platform
 from heliotrope._interruption import StepInterruptedError
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
@@ -28,12 +30,13 @@ from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.kernel_choice import Kernels
 from heliotrope.builtin.loss_scale import LossScale
 from heliotrope.builtin.memory_estimate import has_records, memory_remedy, require_host_memory, workload_of
+from heliotrope.builtin.micro_batches import Divider
 from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.routing import sort_routed_tokens
 from heliotrope.builtin.models.weights import Holding, allocate, load_matrices
-from heliotrope.builtin.passes import Passes
+from heliotrope.builtin.passes import ExamplePasses, Passes, TextPasses
 from heliotrope.builtin.plan import (
     Plan,
     choose_plan,
@@ -44,11 +47,11 @@ from heliotrope.builtin.plan import (
     smaller_base,
 )
 from heliotrope.builtin.preference import PreferencePasses, load_reference
-from heliotrope.builtin.prefix_sharing import PrefixSharing
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
 from heliotrope.builtin.sharding_choice import choose_sharding, sharded_model
 from heliotrope.builtin.training_state import TrainingState
+from heliotrope.builtin.tuning import Outcome, Tuner
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 
@@ -100,7 +103,7 @@ class Learner:
     :param job: the resolved run file
     :param seed: the island's seed, for dropout
     :param base: safetensors file with the frozen weights, if the model has any
-    :param compile: use `torch.compile`, which needs a warm-up; None uses it for long runs on a GPU
+    :param compile: use `torch.compile`, which needs a warm-up; None uses it on a GPU if it pays
     :param ranks: the island's process group; each of n ranks computes every n-th row of the batch. If a
         device cannot hold the state, it is sharded, and `parameters` and `state` are distributed tensors.
     :param exact: use the run's precision and the original base, so that other devices can repeat the steps
@@ -135,23 +138,10 @@ class Learner:
         workload, self._obstacle = choice.workload, choice.obstacle
         if choice.obstacle:
             report(f"each device holds the whole model. {choice.obstacle}")
-        # None if the model must compute each row on its own.
-        self.sharing: PrefixSharing | None = None
-        # Sharded ranks must agree on the passes of a pair, and each decides by its own memory estimate.
-        disagree = workload.sharded and "dpo" in job and len(set(self.ranks.gather(workload.activations))) > 1
-        if isinstance(self.model, LanguageModel) and self.model.shares_prefixes and not disagree:
-            self.sharing = PrefixSharing(self.model, job, workload.activations, device)
+        self.divider = Divider(workload.activations, device, self.ranks)
         self._sharded = sharded_model(self.model, device, ranks) if workload.sharded else None
-        if compile and workload.sharded:
-            report("training without torch.compile, which a sharded model does not use")
         own = choose_plan(
-            job,
-            workload,
-            device,
-            free_bytes,
-            exact=exact,
-            compile=False if verifies else compile,
-            precision="float32" if verifies else None,
+            job, workload, device, free_bytes, exact=exact, precision="float32" if verifies else None
         )
         self._streams_rows = (
             verifies and device.type == "cpu" and workload.base_bytes > _MAX_VERIFIER_BASE_BYTES
@@ -161,14 +151,14 @@ class Learner:
             layers = workload.activations.layers
             own = replace(own, micro_rows=1, checkpointed_layers=layers, streamed_layers=0, spare_bytes=0)
             workload = replace(workload, base_bytes=0, quantized_base_bytes=0, four_bit_base_bytes=0)
-        if own.compiled and device.type != "cpu" and (missing := _toolchain.missing_for_triton()):
-            report(f"training without torch.compile, which needs {missing}")
-            own = replace(own, compiled=False)
         self.plan = common_plan(self.ranks.gather(own))
         self._kernels = Kernels(report)
         # Another device must be able to repeat exact steps closely, and RL computes in float32.
         if not (exact or verifies or "rl" in job or "classifier" in job["model"]):
-            self._kernels.choose(self.model, device, self.plan)
+            self._kernels.choose(self.model, device, self.plan, records=has_records(job) or "dpo" in job)
+        wanted = False if verifies or (exact and compile is None) else compile
+        self._tuner = Tuner(job, self.model, device, self.ranks, report, wanted=wanted)
+        self._may_round = not exact
         self._workload, self._base = workload, base
         # The models that share the frozen matrices, and how those are held now.
         self._models: list[nn.Module] = [self.model]
@@ -206,7 +196,8 @@ class Learner:
         return self._workload.peak_bytes(self.plan)
 
     def observe(self, observer: StepObserver) -> None:
-        self._observer = observer
+        # A verifier's tolerance does not cover 8-bit products.
+        self._observer, self._may_round = observer, False
         if self.ranks.count == 1:
             self._passes.after_micro_batch = partial(observer.after_micro_batch, gradients=self._gradients)
 
@@ -230,7 +221,15 @@ class Learner:
                 # No loss has this value. The sum over ranks keeps it, so they all abandon the step.
                 return torch.full((), -math.inf, device=self._device)
 
-        first_scale = self._scale.value
+        def rehearse(plan: Plan) -> Outcome:
+            """This rank's passes, without an update."""
+            self._state.zero_gradients()
+            with self._kernels.active():
+                return Outcome.of(accumulate(plan) / terms, self._gradients)
+
+        steps_left = self._job["stop"]["steps"] - self.steps - self.schedule_lead
+        self.plan = self._tuner.tuned(self.plan, steps_left, rehearse, may_round=self._may_round)
+        first_scale, started_s = self._scale.value, time.perf_counter()
         while True:
             loss_sum, gradient_norm = self.differentiate(accumulate, ())
             # Read both values at once, because each read synchronizes with the device.
@@ -238,6 +237,7 @@ class Learner:
             if loss == -math.inf:
                 raise StepInterruptedError
             if (math.isfinite(loss) and math.isfinite(norm)) or not self._avoid_overflow(loss, first_scale):
+                self._tuner.count_step(time.perf_counter() - started_s)
                 return self.update(loss, norm / self._scale.value, tokens)
 
     def clipped_gradient(self, batch: Batch, max_norm: float) -> Tensor:
@@ -275,7 +275,7 @@ class Learner:
                 # The scale was not the cause, and a low one would make later gradients underflow.
                 self._scale.value = first_scale
             return False
-        self._scale, self.plan = LossScale(), replace(self.plan, precision="float32")
+        self._scale, self.plan = LossScale(), replace(self.plan.uncompiled(), precision="float32")
         self._report(f"float16 overflowed; continuing with {self.plan.describe()}")
         return True
 
@@ -313,12 +313,19 @@ class Learner:
         return StepResult(loss, grad_norm, tokens, skipped=False)
 
     def evaluate(self, batches: Iterable[Batch]) -> Evaluation:
-        """Evaluate in float32, leaving the gradient buffers untouched. Every rank passes the same batches."""
+        """Evaluate in the plan's precision. The gradients stay, and all ranks pass the same batches."""
+
+        def measure(batch: Batch, plan: Plan) -> Tensor:
+            sums = self._passes.measure(batch, plan)
+            # Sharded ranks cannot repeat their passes alone.
+            may_overflow = plan.precision == "float16" and not (plan.sharded or sums.isfinite().all())
+            return self._passes.measure(batch, replace(plan, precision="float32")) if may_overflow else sums
+
         sums = torch.zeros(2, device=self._device)
         tokens = 0
         for batch in batches:
             tokens += self._passes.count(batch)
-            sums += self.sum_over_ranks(partial(self._passes.measure, batch), (2,))
+            sums += self.sum_over_ranks(partial(measure, batch), (2,))
         loss_sum, correct = sums.tolist()
         is_classifier = (
             not self._is_text and self._job["model"].get("task", "classification") == "classification"
@@ -417,26 +424,14 @@ class Learner:
         devices.release_cache(self._device)
 
     def _new_passes(self, base: Path | None) -> Passes:
-        job, model, device, activations = self._job, self.model, self._device, self._workload.activations
-        sharded, sharing = self.plan.sharded, self.sharing
+        job, model, smoothing = self._job, self.model, self._job["inner"]["labelSmoothing"]
+        if not isinstance(model, LanguageModel):
+            return ExamplePasses(model, self.divider, smoothing)
         if "dpo" not in job:
-            smoothing, records = job["inner"]["labelSmoothing"], has_records(job)
-            return Passes(
-                model,
-                device,
-                self.ranks,
-                smoothing,
-                activations,
-                records=records,
-                sharded=sharded,
-                sharing=sharing,
-            )
-        assert isinstance(model, LanguageModel)
-        reference = load_reference(job, model, device, base, streamed=sharded)
+            return TextPasses(model, self.divider, smoothing, records=has_records(job))
+        reference = load_reference(job, model, self._device, base, streamed=self.plan.sharded)
         self._models.append(reference)
-        return PreferencePasses(
-            model, reference, device, self.ranks, job["dpo"]["beta"], activations, sharing
-        )
+        return PreferencePasses(model, reference, self.divider, job["dpo"]["beta"])
 
     def sum_over_ranks(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> Tensor:
         """Run `work` on each rank and add the results. If one rank has to change the plan, all adopt it."""
@@ -453,7 +448,7 @@ class Learner:
             if len(plans) < self.ranks.count:
                 raise self._out_of_memory()
             before, self.plan = self.plan, common_plan(plans)
-            if replace(self.plan, compiled=before.compiled) != before:
+            if self.plan.uncompiled() != before.uncompiled():
                 self._report(f"ran out of memory; continuing with {self.plan.describe()}")
             if self.ranks.count > 1 and self.plan.bits != before.bits:
                 # The ranks used different formats, and a verifier repeats a step in one.
@@ -479,7 +474,7 @@ class Learner:
                     # An error that the compiler did not cause is raised again by the next attempt.
                     reason = (str(error).strip() or type(error).__name__).splitlines()[0][:200]
                     self._report(f"torch.compile failed ({reason}); continuing without it")
-                    plan = replace(plan, compiled=False)
+                    plan = plan.uncompiled()
                 elif not self._kernels.give_up(error):
                     raise
             self._release_memory()

@@ -37,9 +37,11 @@ from heliotrope.errors import HelioError
 _OFFLOAD_SHARE = 0.4
 # Shares of a block's float32 activation bytes: the activations in half precision, and their gradients.
 _HALF_SHARE, _GRADIENT_SHARE = 0.56, 0.17
+# In place of the first, if the residual stream has 16 bits too.
+_BFLOAT16_SHARE = 0.5
 # More is in transit per token and channel if a matrix is dequantized in parts, whose products are summed in
-# float32, and if tokens are copied to their experts. The latter also covers validation, which is in float32.
-_BYTES_PER_WIDEST, _BYTES_PER_ROUTED = 8, 7
+# float32, and if tokens are copied to their experts.
+_BYTES_PER_WIDEST, _BYTES_PER_ROUTED = 9, 7
 # At the peak of one chunk, with the copies in other types and the gradients.
 _BYTES_PER_LOGIT, _BYTES_PER_SCORE = 8, 16
 _LAYER_NUMBER = re.compile(r"\.(\d+)\.")
@@ -105,7 +107,6 @@ def workload_of(
         quantized_base_bytes=frozen_bytes(model, base, quantized=True),
         activations=activations,
         four_bit_base_bytes=frozen_bytes(model, base, quantized=True, four_bit=True) if has_nf4() else 0,
-        compiles=isinstance(model, LanguageModel) and model.compiles and not has_records(job),
         layer_weights=layer_weights,
         stored_weight_bytes=weight_bytes,
         # An Apple GPU shares the host's memory, and the passes of RL do not offload.
@@ -152,13 +153,11 @@ def activations_of(
         if chunked_modules(model):
             # `saved_per_token` counts three copies of the scores, which chunks do not keep.
             scores = -3 * size_of(model.settings, "num_attention_heads") * job["context"]
-        # Logits, their log-softmax and its gradient. Chunks of logits do not grow with the micro-batch.
-        logits = 0 if model.chunks_logits else 3 * model.head.rows
         return Activations(
             layers=model.layer_count,
             layer_bytes=row_bytes * (model.saved_per_token - _unsaved_floats(model, job) + masks + scores),
             input_bytes=row_bytes * width,
-            other_bytes=row_bytes * (4 * width + logits + 2 * max(0, scores)),
+            other_bytes=row_bytes * (4 * width + 2 * max(0, scores)),
             row_tokens=job["context"],
         )
     if isinstance(model, TaskModel):
@@ -243,7 +242,7 @@ def _on_gpu(
     )
     # An RL learner computes in float32. Unfused attention keeps its scores in float32.
     keeps_float32 = "rl" in job or not devices.has_fused_attention(device)
-    return replace(
+    on_gpu = replace(
         plain,
         layer_bytes=layer_bytes,
         half_layer_bytes=0 if keeps_float32 else int(_HALF_SHARE * layer_bytes),
@@ -251,6 +250,15 @@ def _on_gpu(
         block_work_bytes=block_bytes + cast_bytes,
         loss_work_bytes=loss_bytes + cast_bytes,
     )
+    if keeps_float32 or not model.has_half_stream:
+        return on_gpu
+    in_bfloat16 = replace(
+        on_gpu,
+        half_layer_bytes=int(_BFLOAT16_SHARE * layer_bytes),
+        input_bytes=plain.input_bytes // 2,
+        other_bytes=on_gpu.other_bytes - plain.other_bytes // 2,
+    )
+    return replace(on_gpu, in_bfloat16=in_bfloat16)
 
 
 def memory_remedy(job: Mapping[str, Any]) -> str:

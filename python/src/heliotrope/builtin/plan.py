@@ -7,7 +7,7 @@ compares the planned memory with a trace of the step.
 from __future__ import annotations
 
 import math
-from bisect import bisect, bisect_left
+from bisect import bisect
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -16,12 +16,11 @@ import torch
 
 from heliotrope.builtin import devices
 from heliotrope.builtin.devices import Precision
+from heliotrope.builtin.kernels.eight_bit import Format
 from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT
 
-# Smaller models gain little from bfloat16 on a CPU or from compilation. On a CPU they stay reproducible.
+# Smaller models gain little from bfloat16 on a CPU, and stay reproducible.
 _LARGE_MODEL_PARAMETERS = 50_000_000
-# Shorter runs do not recover the time that compilation takes.
-_COMPILED_RUN_STEPS = 1_000
 # From this size, a CPU quantizes a base by default, as `quantizationOf` does for a full island.
 _QUANTIZED_BASE_PARAMETERS = 100_000_000
 # From this size, a CPU also checkpoints to save memory that is still free.
@@ -59,6 +58,15 @@ class Plan:
     spare_bytes: int = field(default=0, compare=False)
     # Whether each rank holds only its share of the weights, gradients and optimizer state (FSDP2).
     sharded: bool = False
+    # The type in which a compiled block multiplies by its frozen matrices, if it has 8 bits.
+    products: Format | None = None
+
+    @property
+    def dtype(self) -> torch.dtype:
+        return devices.HALF_TYPES.get(self.precision, torch.float32)
+
+    def uncompiled(self) -> Plan:
+        return replace(self, compiled=False, products=None)
 
     @property
     def bits(self) -> int | None:
@@ -85,7 +93,9 @@ class Plan:
             parts.append(f"activation checkpointing in {_count(self.checkpointed_layers, 'layer')}")
         if self.offloaded:
             parts.append("activation offloading")
-        return ", ".join([*parts, "compiled"] if self.compiled else parts)
+        if self.compiled:
+            parts.append("compiled" if self.products is None else f"compiled with {self.products} products")
+        return ", ".join(parts)
 
 
 @dataclass(frozen=True)
@@ -101,6 +111,8 @@ class Activations:
     other_bytes: int = 0
     # The bytes of one block in half precision; 0 if they are not known to be fewer.
     half_layer_bytes: int = 0
+    # In bfloat16, the residual stream has 16 bits too. These are then the sizes.
+    in_bfloat16: Activations | None = None
     # Tokens in a full row.
     row_tokens: int = 1
     # Whatever the rows: temporaries while a block computes, in half precision; and in place of a block's
@@ -113,6 +125,8 @@ class Activations:
 
         :param rows: its tokens, in full rows; by default `plan.micro_rows`
         """
+        if plan.precision == "bfloat16" and self.in_bfloat16 is not None:
+            return self.in_bfloat16.bytes_of(plan, rows)
         rows = plan.micro_rows if rows is None else rows
         is_half = plan.precision in devices.HALF_TYPES
         layer_bytes = (is_half and self.half_layer_bytes) or self.layer_bytes
@@ -141,29 +155,22 @@ class Activations:
         """The plan of one micro-batch: no more checkpointing and offloading than its own tokens need."""
         rows = tokens / self.row_tokens
         if rows > plan.micro_rows:
-            # A prefix tree may have more tokens than planned, and then checkpoints more layers.
-            return replace(plan, checkpointed_layers=bisect_left(self.max_tokens(plan)[:-1], tokens))
+            # Shared prefixes may make a pass larger than planned, which then checkpoints more layers.
+            heavier = (
+                replace(plan, checkpointed_layers=n) for n in range(plan.checkpointed_layers, self.layers)
+            )
+            fitting = (each for each in heavier if self.bytes_of(each, rows) <= self.bytes_of(plan))
+            return next(fitting, replace(plan, checkpointed_layers=self.layers))
         for layers in range(plan.checkpointed_layers + 1) if rows < plan.micro_rows else ():
             lighter = replace(plan, checkpointed_layers=layers, offloaded=False)
             if self.bytes_of(lighter, rows) <= plan.spare_bytes:
                 return lighter
         return plan
 
-    def max_tokens(self, plan: Plan) -> list[int]:
-        """For each number of checkpointed layers, the largest micro-batch that `for_tokens` gives no more.
-
-        A micro-batch with more tokens than planned stays within the planned bytes.
-        """
-        planned_tokens, planned_bytes = plan.micro_rows * self.row_tokens, self.bytes_of(plan)
-
-        def largest(layers: int) -> int:
-            is_lighter = layers < plan.checkpointed_layers
-            own = replace(plan, checkpointed_layers=layers, offloaded=plan.offloaded and not is_lighter)
-            counts = range(1, planned_tokens * (1 if is_lighter else self.layers + 1))
-            budget_bytes = plan.spare_bytes if is_lighter else planned_bytes
-            return bisect(counts, budget_bytes, key=lambda n: self.bytes_of(own, n / self.row_tokens))
-
-        return [largest(layers) for layers in range(self.layers + 1)]
+    def max_tokens(self, plan: Plan) -> int:
+        """The largest micro-batch that stays within the planned bytes, with all layers checkpointed."""
+        heaviest = replace(plan, micro_rows=plan.micro_rows * self.layers, checkpointed_layers=self.layers)
+        return int(self.row_tokens * self.max_rows(heaviest, self.bytes_of(plan), step=1 / self.row_tokens))
 
 
 @dataclass(frozen=True)
@@ -183,8 +190,6 @@ class Workload:
     activations: Activations
     # The frozen base in NF4; 0 if this Python cannot hold it that way.
     four_bit_base_bytes: int = 0
-    # False for a model that cannot be compiled, and for records, whose every length would be compiled.
-    compiles: bool = True
     # For each block, the frozen weights that can be streamed.
     layer_weights: tuple[int, ...] = ()
     # Bytes of a weight in the base's file.
@@ -226,7 +231,6 @@ def choose_plan(
     free_bytes: int,
     *,
     exact: bool = False,
-    compile: bool | None = None,
     precision: Precision | None = None,
 ) -> Plan:
     """The fastest plan that is expected to fit in `free_bytes`, of which nothing is allocated yet.
@@ -264,11 +268,6 @@ def choose_plan(
             plan = replace(plan, streamed_layers=layers)
             if activations.bytes_of(plan) <= budget_of(plan):
                 break
-    if compile is None:
-        pays = workload.parameters >= _LARGE_MODEL_PARAMETERS and job["stop"]["steps"] >= _COMPILED_RUN_STEPS
-        # The compiler may save a dequantized matrix for the backward pass.
-        is_possible = workload.compiles and workload.is_text and not (exact or plan.quantized)
-        compile = pays and is_possible and devices.has_gpu_compiler(device)
     budget_bytes = budget_of(plan)
     saves_memory = "quantization" in job["model"] or workload.parameters >= _HUGE_BASE_PARAMETERS
     if on_cpu and plan.quantized and saves_memory:
@@ -276,18 +275,14 @@ def choose_plan(
         budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES)
     budget_bytes = max(_MIN_BUDGET_BYTES, budget_bytes)
     return replace(
-        _fit(plan, workload, device, budget_bytes),
-        compiled=compile and not (plan.streamed_layers or plan.sharded),
-        spare_bytes=0 if inner["recompute"] else budget_bytes,
+        _fit(plan, workload, device, budget_bytes), spare_bytes=0 if inner["recompute"] else budget_bytes
     )
 
 
 def smallest_plan(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Plan:
     """The last plan that an island tries."""
     # An RL learner computes exactly, so only the run file can quantize its base.
-    return _smallest(
-        choose_plan(job, workload, device, 0, exact="rl" in job, compile=False), workload, device
-    )
+    return _smallest(choose_plan(job, workload, device, 0, exact="rl" in job), workload, device)
 
 
 def fits(job: Mapping[str, Any], workload: Workload, device: torch.device, free_bytes: int) -> bool:
@@ -392,7 +387,7 @@ def _fit(plan: Plan, workload: Workload, device: torch.device, budget_bytes: int
 
 def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
     """Muon can need more arithmetic than the passes, so a GPU gives it their precision."""
-    return torch.float32 if device.type == "cpu" else devices.HALF_TYPES.get(plan.precision, torch.float32)
+    return torch.float32 if device.type == "cpu" else plan.dtype
 
 
 def back_off(plan: Plan, layers: int, *, on_cpu: bool = True) -> Plan | None:
@@ -424,8 +419,8 @@ def plan_after_oom(
 
 def smaller_base(plan: Plan, workload: Workload, formats: Sequence[int | None]) -> Plan | None:
     """`plan` with the next of `formats`, or else with more streamed layers; None if neither is left."""
-    # The compiler may save a dequantized or streamed matrix for the backward pass.
-    plan, layers = replace(plan, compiled=False), len(workload.layer_weights)
+    # Another format would be compiled again, without a test.
+    plan, layers = plan.uncompiled(), len(workload.layer_weights)
     if later := [bits for bits in formats if bits is not None and bits < (plan.bits or 16)]:
         return plan.with_bits(later[0])
     if not _can_stream(workload) or plan.streamed_layers == layers:
@@ -447,6 +442,7 @@ def common_plan(plans: list[Plan]) -> Plan:
         streamed_layers=max(plan.streamed_layers for plan in plans),
         spare_bytes=min(plan.spare_bytes for plan in plans),
         sharded=any(plan.sharded for plan in plans),
+        products=plans[0].products if len({plan.products for plan in plans}) == 1 else None,
     )
 
 

@@ -130,7 +130,7 @@ class BuiltinTrainer:
         return self.learner.step(self._batch("training", number))
 
     def evaluate(self, part: int, of: int) -> Evaluation:
-        """Evaluate in float32 on the held-out batches whose index modulo `of` is `part`."""
+        """Evaluate on the held-out batches whose index modulo `of` is `part`."""
         numbers = range(part, self._held_out_count, of)
         result = self.learner.evaluate(self._batch("held_out", number) for number in numbers)
         return replace(result, base=base_storage(self.learner))

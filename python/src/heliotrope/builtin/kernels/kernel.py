@@ -18,7 +18,7 @@ Function = Callable[..., Any]
 _ERROR_FACTOR, _ERROR_MARGIN = 2, 0.01
 # The tokens of a timed pass. With few, only the cost of launching operators would be measured.
 TIMED_TOKENS = 2048
-# Both paths are timed in turn. A timing has several passes, so that launches overlap as in training.
+# A timing has several passes, so that launches overlap as in training.
 _TIMINGS, _PASSES_PER_TIMING = 5, 4
 
 
@@ -32,11 +32,9 @@ class Kernel:
     needs_triton: bool = True
     _function: Function | None = None
 
-    def on(self, x: Tensor) -> Function | None:
-        """The function to use for `x`, if any. Float32 work, such as validation, never uses a kernel."""
-        if self._function is None or torch.compiler.is_compiling():
-            return None
-        return self._function if torch.is_autocast_enabled(x.device.type) else None
+    def on(self, x: Tensor | None) -> Function | None:
+        """The function to use, if any. For an `x` outside autocast there is none: float32 uses no kernel."""
+        return self._function if x is None or torch.is_autocast_enabled(x.device.type) else None
 
     @contextmanager
     def using(self, function: Function) -> Iterator[None]:
@@ -106,30 +104,32 @@ def speed_test(trial: Trial, function: Function, device: torch.device, dtype: to
         x.to(device, dtype if n < trial.half_arguments else x.dtype).requires_grad_()
         for n, x in enumerate(example)
     ]
-    plain_s = fused_s = math.inf
-    # The shortest timing leaves out compilation, and other programs' use of the GPU.
-    for _ in range(_TIMINGS):
-        plain_s = min(plain_s, _passes_s(trial, leaves, dtype))
-        with trial.kernel.using(function):
-            fused_s = min(fused_s, _passes_s(trial, leaves, dtype))
+
+    @torch.enable_grad()
+    def both_passes() -> None:
+        with torch.autocast(device.type, dtype):
+            result = trial.compute(*leaves)
+        torch.autograd.grad(result, leaves, torch.ones_like(result))
+
+    plain_s = shortest_s(both_passes, device)
+    with trial.kernel.using(function):
+        fused_s = shortest_s(both_passes, device)
     if fused_s >= plain_s:
         raise SelfTestError(f"it takes {fused_s / plain_s:.2f} times as long as the plain operators here")
     return plain_s / fused_s
 
 
-@torch.enable_grad()
-def _passes_s(trial: Trial, leaves: Sequence[Tensor], dtype: torch.dtype) -> float:
-    """A kernel may overwrite `leaves`, whose values do not matter here."""
-    device = leaves[0].device
-    wait = torch.get_device_module(device).synchronize
-    wait(device)
-    started_s = perf_counter()
-    for _ in range(_PASSES_PER_TIMING):
-        with torch.autocast(device.type, dtype):
-            result = trial.compute(*leaves)
-        torch.autograd.grad(result, leaves, torch.ones_like(result))
-    wait(device)
-    return perf_counter() - started_s
+def shortest_s(work: Callable[[], object], device: torch.device) -> float:
+    """The shortest of several timings, which leaves out compilation and other programs' use of the GPU."""
+    wait, best_s = torch.get_device_module(device).synchronize, math.inf
+    for _ in range(_TIMINGS):
+        wait(device)
+        started_s = perf_counter()
+        for _ in range(_PASSES_PER_TIMING):
+            work()
+        wait(device)
+        best_s = min(best_s, perf_counter() - started_s)
+    return best_s
 
 
 @torch.enable_grad()

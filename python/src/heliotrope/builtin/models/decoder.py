@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
 
-from heliotrope.builtin.kernels.swiglu import swiglu
 from heliotrope.builtin.models.base_config import BaseConfig
 from heliotrope.builtin.models.language_model import Blocks, Context, LanguageModel
 from heliotrope.builtin.models.layers import Dense, Dropout, Embedding, RmsNorm, attend, drop
@@ -43,7 +43,6 @@ class DecoderConfig:
 class Decoder(LanguageModel):
     # All attention and MLP projections.
     lora_targets = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
-    shares_prefixes = True
 
     def __init__(self, config: DecoderConfig, context: int, *, recompute: bool = False) -> None:
         super().__init__()
@@ -55,6 +54,7 @@ class Decoder(LanguageModel):
         normed = 2 * (config.heads + config.key_value_heads) * config.head_width * config.query_key_norm
         self.saved_per_token = 6 * config.width + 4 * queries + normed + 4 * config.hidden_width
         self.fused_heads = config.heads
+        self.attention_shape = (config.heads, config.key_value_heads, config.head_width)
 
     @property
     def blocks(self) -> Blocks:
@@ -94,7 +94,7 @@ class _Block(nn.Module):
         self.input_layernorm = RmsNorm(config.width, config.norm_epsilon)
         self.self_attn = _Attention(config)
         self.post_attention_layernorm = RmsNorm(config.width, config.norm_epsilon)
-        self.mlp = SwiGluMlp(config)
+        self.mlp = _Mlp(config)
 
     def forward(
         self, x: Tensor, dropout: Dropout | None, cos: Tensor, sin: Tensor, cache: Context | None
@@ -104,6 +104,8 @@ class _Block(nn.Module):
 
 
 class _Attention(nn.Module):
+    joined_layers = ("q_proj", "k_proj", "v_proj")
+
     def __init__(self, config: DecoderConfig) -> None:
         super().__init__()
         self.head_width = config.head_width
@@ -123,10 +125,12 @@ class _Attention(nn.Module):
             for each in project(x, self.q_proj, self.k_proj, self.v_proj)
         )
         rotated = rotate(self.q_norm(q), cos, sin, v.dtype), rotate(self.k_norm(k), cos, sin, v.dtype)
-        return project((attend if cache is None else cache.attend)(*rotated, v), self.o_proj)[0]
+        return self.o_proj((attend if cache is None else cache.attend)(*rotated, v))  # type: ignore[no-any-return]
 
 
-class SwiGluMlp(nn.Module):
+class _Mlp(nn.Module):
+    joined_layers = ("gate_proj", "up_proj")
+
     def __init__(self, config: DecoderConfig) -> None:
         super().__init__()
         width, hidden, bias = config.width, config.hidden_width, config.mlp_bias
@@ -136,7 +140,7 @@ class SwiGluMlp(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         gate, up = project(x, self.gate_proj, self.up_proj)
-        return project(swiglu(gate, up), self.down_proj)[0]
+        return self.down_proj(F.silu(gate) * up)  # type: ignore[no-any-return]
 
 
 def read_decoder(

@@ -6,6 +6,9 @@ the converted copy. Only plain PyTorch operators are used, so every device can r
 
 from __future__ import annotations
 
+import copy
+import weakref
+from collections.abc import Sequence
 from typing import Any
 
 import torch
@@ -15,6 +18,8 @@ from torch import Tensor, nn
 # Weights that are converted at once. On a CPU they stay in the cache until they are multiplied.
 _CPU_BLOCK_WEIGHTS, _GPU_BLOCK_WEIGHTS = 2**21, 2**26
 _INT8_MAX = 127
+# By their `id`.
+_MATRICES: weakref.WeakValueDictionary[int, FrozenMatrix] = weakref.WeakValueDictionary()
 
 
 def block_weights(device: torch.device) -> int:
@@ -39,12 +44,20 @@ class FrozenMatrix(nn.Module):
     scales: Tensor | None
     # Where `weights.py` read it, and can read it again in another format.
     source: Any
+    # For the first matrix of `join`: the one whose rows they all are.
+    joined: FrozenMatrix | None = None
 
     def __init__(self, values: Tensor, scales: Tensor | None = None) -> None:
         super().__init__()
         self.register_buffer("values", values, persistent=False)
         self.register_buffer("scales", scales, persistent=False)
         self.inputs = values.shape[1]
+        self._register()
+
+    def _register(self) -> None:
+        _MATRICES[id(self)] = self
+        # Stands for the matrix in an operator's arguments: see `matrix_with`.
+        self.key = torch.tensor([id(self)], device="cpu")
 
     def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
         values = self.values[rows].to(dtype)
@@ -56,9 +69,17 @@ class FrozenMatrix(nn.Module):
             x = x.to(torch.get_autocast_dtype(x.device.type))
         return _Linear.apply(x, bias, self, transposed)  # type: ignore[no-any-return]
 
-    def propagate(self, x: Tensor, bias: Tensor | None) -> Tensor:
+    def propagate(self, x: Tensor, bias: Tensor | None, onto: Tensor | None = None) -> Tensor:
+        """x · Wᵀ + bias
+
+        :param onto: [rows, outputs], in place of a bias; the result is added to it in place
+        """
         blocks = self._blocks(x.dtype)
         bias = None if bias is None else bias.to(x.dtype)
+        if onto is not None:
+            for block in blocks:
+                onto[:, block].addmm_(x, self.lookup(block, x.dtype).T)
+            return onto
         if len(blocks) == 1:
             return F.linear(x, self.lookup(blocks[0], x.dtype), bias)
         y = x.new_empty((*x.shape[:-1], len(self.values)))
@@ -86,6 +107,32 @@ class FrozenMatrix(nn.Module):
         return [slice(begin, begin + rows) for begin in range(0, outputs, rows)]
 
 
+def matrix_with(key: Tensor) -> FrozenMatrix:
+    return _MATRICES[int(key)]
+
+
+def join(parts: Sequence[FrozenMatrix]) -> None:
+    """Store matrices that read the same input as one, if they have the same format.
+
+    Larger matrices than a block stay apart: each one fills the device, and is converted in one piece.
+    """
+    first = parts[0]
+    formats = {(type(each), *((b.dtype, b.shape[1]) for b in each.buffers())) for each in parts}
+    weights = first.inputs * sum(len(each.values) for each in parts)
+    # A streamed or transposed matrix has no values of its own.
+    if len(formats) > 1 or first.values.numel() == 0 or weights > block_weights(first.values.device):
+        return
+    joined = copy.copy(first)
+    joined._buffers = dict(first._buffers)
+    joined._register()
+    for name, _ in list(first.named_buffers()):
+        setattr(joined, name, whole := torch.cat([getattr(each, name) for each in parts]))
+        for each, rows in zip(parts, torch.split(whole, [len(e.values) for e in parts]), strict=True):
+            setattr(each, name, rows)
+    # No submodule, whose buffers would count twice.
+    vars(first)["joined"] = joined
+
+
 class TransposedMatrix(FrozenMatrix):
     """The transpose of `stored`, whose format cannot be transposed without quantizing it again."""
 
@@ -96,8 +143,8 @@ class TransposedMatrix(FrozenMatrix):
     def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
         return self.stored.lookup(slice(None), dtype).T[rows]
 
-    def propagate(self, x: Tensor, bias: Tensor | None) -> Tensor:
-        y = self.stored.backpropagate(x)
+    def propagate(self, x: Tensor, bias: Tensor | None, onto: Tensor | None = None) -> Tensor:
+        y = self.stored.backpropagate(x, onto)
         return y if bias is None else y.add_(bias)
 
     def backpropagate(self, gradient: Tensor, onto: Tensor | None = None) -> Tensor:

@@ -35,7 +35,6 @@ class Gpt2Config:
 
 class Gpt2(LanguageModel):
     lora_targets = ("c_attn", "c_proj", "c_fc")
-    shares_prefixes = True
 
     def __init__(self, config: Gpt2Config, *, recompute: bool = False) -> None:
         super().__init__()
@@ -45,6 +44,7 @@ class Gpt2(LanguageModel):
         # Two norms keep two tensors each; attention keeps q, k, v and its output; the MLP keeps two.
         self.saved_per_token = 8 * config.width + 2 * config.hidden_width
         self.fused_heads = config.heads
+        self.attention_shape = (config.heads, config.heads, config.width // config.heads)
 
     @property
     def blocks(self) -> Blocks:

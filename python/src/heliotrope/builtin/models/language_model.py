@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from functools import partial
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
+from heliotrope.builtin.models.compiled import compiled_block
 from heliotrope.builtin.models.kv_cache import KvCache
-from heliotrope.builtin.models.layers import Dropout, Embedding
-from heliotrope.builtin.models.prefix_tree import PrefixTree
+from heliotrope.builtin.models.layers import Dropout, Embedding, residual_stream
+from heliotrope.builtin.models.packed import Packed
 
 # Gives the positions of a pass's tokens, and computes their attention.
-Context = KvCache | PrefixTree
-
-# From this vocabulary size upward, logits would dominate the memory of a micro-batch.
-_CHUNKED_VOCABULARY = 2**14
+Context = KvCache | Packed
 
 
 class Blocks(nn.ModuleList):
@@ -25,28 +25,23 @@ class Blocks(nn.ModuleList):
     def __init__(self, blocks: Iterable[nn.Module], *, recompute: bool = False) -> None:
         super().__init__(blocks)
         self._checkpointed = len(self) if recompute else 0
-        self._compiled: Callable[..., Tensor] | None = None
+        self._is_compiled = False
 
     def configure(self, checkpointed: int, *, compiled: bool) -> None:
-        """Checkpoint the first `checkpointed` blocks. All blocks share one compilation, so it is short."""
-        self._checkpointed = checkpointed
-        self._compiled = (self._compiled or torch.compile(_call)) if compiled else None
+        """Checkpoint the first `checkpointed` blocks. Both options apply only to passes with gradients."""
+        self._checkpointed, self._is_compiled = checkpointed, compiled
 
     def forward(self, x: Tensor, dropout: Dropout | None, *shared: Tensor | Context | None) -> Tensor:
-        is_training = torch.is_grad_enabled()
-        call: Callable[..., Tensor] = self._compiled if self._compiled and is_training else _call
+        is_training, x = torch.is_grad_enabled(), residual_stream(x)
         for number, block in enumerate(self):
-            given = (block, x, dropout and dropout.layers(1 + 2 * number, 2), *shared)
+            call = partial(compiled_block, block) if self._is_compiled and is_training else block
+            given: tuple[Any, ...] = (x, dropout and dropout.layers(1 + 2 * number, 2), *shared)
             if is_training and number < self._checkpointed:
                 # The dropout masks are arguments, so there is no random state to restore.
                 x = checkpoint(call, *given, use_reentrant=False, preserve_rng_state=False)
             else:
                 x = call(*given)
         return x
-
-
-def _call(block: nn.Module, *arguments: Tensor | Dropout | Context | None) -> Tensor:
-    return block(*arguments)  # type: ignore[no-any-return]
 
 
 class LanguageModel(nn.Module):
@@ -56,8 +51,10 @@ class LanguageModel(nn.Module):
     fused_heads: int
     # Whether `configure` can compile the blocks.
     compiles = True
-    # Whether `hidden` accepts a `PrefixTree`.
-    shares_prefixes = False
+    # Whether `hidden` accepts `Packed`; and whether its residual stream has 16 bits if the products have.
+    packs = has_half_stream = True
+    # The heads of the queries and of the keys, and their width.
+    attention_shape: tuple[int, int, int]
 
     @property
     def blocks(self) -> Blocks:
@@ -76,15 +73,10 @@ class LanguageModel(nn.Module):
         """The output layer, which may be the token embedding."""
         raise NotImplementedError
 
-    @property
-    def chunks_logits(self) -> bool:
-        """Whether training computes logits only for targets, in chunks, instead of calling `forward`."""
-        return self.head.rows >= _CHUNKED_VOCABULARY
-
     def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Context | None = None) -> Tensor:
         """The head's input [batch, sequence, width] for token ids [batch, sequence] that follow `cache`.
 
-        :param cache: may also be the prefix tree whose nodes the tokens are
+        :param cache: may also be the packed rows that the tokens are
         """
         raise NotImplementedError
 

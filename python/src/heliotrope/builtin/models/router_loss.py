@@ -14,6 +14,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from heliotrope.builtin.models.packed import Integers
+
 
 class RouterLoss:
     """Holds the router logits of the last forward pass that had gradients."""
@@ -29,34 +31,28 @@ class RouterLoss:
         is_enabled = getattr(built.config, "output_router_logits", False)
         return cls(built, coefficient) if is_enabled and coefficient else None
 
-    def record(self, logits: Sequence[Tensor] | None, tokens: Tensor) -> None:
-        self._logits = [layer.reshape(*tokens.shape, -1) for layer in logits or ()]
+    def record(self, logits: Sequence[Tensor] | None) -> None:
+        self._logits = [layer.flatten(0, -2) for layer in logits or ()]
 
-    def take(self, lengths: Sequence[int | Tensor], weights: Sequence[float]) -> Tensor:
-        """The weighted sum of the rows' losses. Each row's padding, after its length, is left out."""
-        layers, self._logits = self._logits, []
-        losses = [
-            weight * self._function(tuple(layer[row, :length] for layer in layers), *self._sizes)
-            for row, (length, weight) in enumerate(zip(lengths, weights, strict=True))
-            if layers and weight
-        ]
+    def take(self, places: Sequence[Integers], weights: Sequence[float]) -> Tensor:
+        """The weighted sum of the rows' losses.
+
+        :param places: for each row, the index of each of its tokens in the flattened input
+        """
+        layers, self._logits, losses = self._logits, [], []
+        for own, weight in zip(places, weights, strict=True):
+            if layers and weight:
+                indices = torch.from_numpy(own).to(layers[0].device)
+                losses.append(weight * self._function(tuple(each[indices] for each in layers), *self._sizes))
         return self._coefficient * torch.stack(losses).sum() if losses else torch.zeros(())
 
 
 def with_router_loss(
-    model: nn.Module, x: Tensor, lengths: Sequence[int | Tensor], weights: Sequence[float]
+    model: nn.Module, x: Tensor, places: Sequence[Integers], weights: Sequence[float]
 ) -> Tensor:
     """`x`, whose backward pass also adds the gradient of `RouterLoss.take`, if the model has that loss."""
     router: RouterLoss | None = getattr(model, "router_loss", None)
-    return x if router is None else _AlsoMinimize.apply(x, router.take(lengths, weights))
-
-
-def with_batch_router_loss(model: nn.Module, x: Tensor, weights: Any, loss_weight: float) -> Tensor:
-    """Each row counts as much as its targets, whose `weights` are a NumPy array [rows, tokens]."""
-    if getattr(model, "router_loss", None) is None:
-        return x
-    lengths = weights.shape[1] - (weights[:, ::-1] != 0).argmax(1)
-    return with_router_loss(model, x, lengths.tolist(), (loss_weight * weights.sum(1)).tolist())
+    return x if router is None else _AlsoMinimize.apply(x, router.take(places, weights))
 
 
 class _AlsoMinimize(torch.autograd.Function):

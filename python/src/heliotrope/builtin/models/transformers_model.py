@@ -16,11 +16,12 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
-from heliotrope.builtin.models.attention import tree_arguments
+from heliotrope.builtin.models.attention import packed_arguments
+from heliotrope.builtin.models.compiled import compiled_block
 from heliotrope.builtin.models.language_model import LanguageModel
-from heliotrope.builtin.models.layers import Dropout, Embedding, add_lora, drop
+from heliotrope.builtin.models.layers import Dropout, Embedding, add_lora, drop, residual_stream
 from heliotrope.builtin.models.libraries import load_library
-from heliotrope.builtin.models.prefix_tree import PrefixTree
+from heliotrope.builtin.models.packed import Packed
 from heliotrope.builtin.models.replaced_layers import BiasedHead, replace_layers
 from heliotrope.builtin.models.router_loss import RouterLoss
 from heliotrope.builtin.models.safe_config import cannot_build, safe_config, size_of
@@ -39,7 +40,8 @@ class TransformersModel(LanguageModel):
     :raises HelioError: HELIO-4006 if the model cannot be built, or does not have the listed tensors
     """
 
-    compiles = False
+    # `type_check.py` finds out what the model type supports.
+    compiles = packs = has_half_stream = False
     # False if the library's cache gives wrong results. Decoding then repeats the whole sequence.
     caches = True
 
@@ -69,10 +71,13 @@ class TransformersModel(LanguageModel):
         self.fused_heads = (
             0 if config._attn_implementation == "eager" else size_of(config, "num_attention_heads")
         )
+        heads = size_of(config, "num_attention_heads") or 1
+        head_width = size_of(config, "head_dim") or self.head.width // heads
+        self.attention_shape = (heads, size_of(config, "num_key_value_heads") or heads, head_width)
         # Layers differ inside, so dropout applies to all that a layer adds to the residual stream.
         self.dropout_widths = [size_of(config, "hidden_size") or self.head.width] * self.layer_count
         self._dropout: Dropout | None = None
-        self._checkpointed = 0
+        self._checkpointed, self._is_compiled = 0, False
         for number, layer in enumerate(self._layers):
             layer.forward = partial(self._run_layer, number, layer.forward)
         if (lora := model.get("lora")) is not None:
@@ -91,15 +96,15 @@ class TransformersModel(LanguageModel):
         return len(self._layers)
 
     def configure(self, checkpointed: int, *, compiled: bool) -> None:
-        self._checkpointed = checkpointed
+        self._checkpointed, self._is_compiled = checkpointed, compiled
 
     def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Any = None) -> Tensor:
-        """As in `LanguageModel`, but a `cache` that is no prefix tree comes from `new_cache`."""
+        """As in `LanguageModel`, but a `cache` that is not `Packed` comes from `new_cache`."""
         self._dropout, length = dropout, tokens.shape[1]
         router = self.router_loss if torch.is_grad_enabled() else None
         options: dict[str, Any] = {"output_router_logits": True} if router else {}
-        if isinstance(cache, PrefixTree):
-            outputs = self._run(input_ids=tokens, use_cache=False, **options, **tree_arguments(cache))
+        if isinstance(cache, Packed):
+            outputs = self._run(input_ids=tokens, use_cache=False, **options, **packed_arguments(cache))
         elif cache is not None and self.caches:
             outputs = self._run(input_ids=tokens, cache=cache.state, use_cache=True)
             cache.state = outputs.cache
@@ -107,12 +112,8 @@ class TransformersModel(LanguageModel):
             if cache is not None:
                 tokens = cache.state = tokens if cache.state is None else torch.cat([cache.state, tokens], 1)
             outputs = self._run(input_ids=tokens, use_cache=False, **options)
-        if router and isinstance(cache, PrefixTree):
-            # A shared token counts in the statistics of each of its rows.
-            by_node = (layer.reshape(1, length, -1) for layer in outputs.router_logits or ())
-            router.record([cache.to_rows(layer) for layer in by_node], cache.nodes)
-        elif router:
-            router.record(outputs.router_logits, tokens)
+        if router:
+            router.record(outputs.router_logits)
         x = self._probe.inputs.pop()[:, -length:]
         return x if self._logit_scale == 1 else x * self._logit_scale
 
@@ -141,6 +142,9 @@ class TransformersModel(LanguageModel):
     def _run_layer(self, number: int, forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         # `run` must not refer to the input, or an offloaded checkpoint would stay on the GPU too.
         first, *others = args or (kwargs.pop("hidden_states"),)
+        first = residual_stream(first) if self.has_half_stream else first
+        if self._is_compiled and torch.is_grad_enabled():
+            forward = partial(compiled_block, self._layers[number])
 
         def run(x: Tensor, dropout: Dropout | None) -> Any:
             result = forward(x, *others, **kwargs)

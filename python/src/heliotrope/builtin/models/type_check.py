@@ -13,15 +13,17 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
+import numpy as np
 import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
 from heliotrope.builtin.models.attention import bound_attention
+from heliotrope.builtin.models.experts import holds_experts
 from heliotrope.builtin.models.layers import Dense
 from heliotrope.builtin.models.libraries import load_library, summary_of
-from heliotrope.builtin.models.prefix_tree import PrefixTree
+from heliotrope.builtin.models.packed import Packed
 from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.models.tiny_copy import ORDINARY_TOKENS, tiny_copy
 from heliotrope.builtin.models.transformers_model import TransformersModel, library_model
@@ -41,7 +43,7 @@ _FIRST_TYPES = (
 )
 # These mix tokens only in the library's attention functions, and read positions only from `position_ids`. A
 # tiny copy cannot show that: Llama 4, for example, scales a query by its index only from 8,192 tokens on.
-_TREE_TYPES = (
+_PACKED_TYPES = (
     *("gemma", "gemma2", "gemma3_text", "gemma4_text", "gemma4_unified_text", "gpt_neox", "gpt_oss"),
     *("granite", "llama", "ministral3", "mistral", "mixtral", "olmo2", "olmo3", "phi", "phi3", "qwen2"),
     *("qwen3", "qwen3_moe", "smollm3"),
@@ -55,8 +57,12 @@ class _MismatchError(Exception):
 def checked_model(model: Mapping[str, Any], context: int) -> TransformersModel:
     """:raises HelioError: HELIO-4006 if the model cannot be built, or fails the check"""
     built = TransformersModel(model, context)
-    built.caches, computes_trees = _check(json.dumps(model["config"], sort_keys=True))
-    built.shares_prefixes = computes_trees and not _rope_depends_on_length(built.settings, context)
+    built.caches, packs, accepts_half_stream = _check(json.dumps(model["config"], sort_keys=True))
+    built.packs = packs and not _rope_depends_on_length(built.settings, context)
+    built.has_half_stream = accepts_half_stream and not getattr(built.settings, "residual_in_fp32", False)
+    # Routing and eager attention loop over sizes that differ in each pass.
+    has_experts = any(holds_experts(name, each) for name, each in built.named_parameters())
+    built.compiles = built.packs and built.fused_heads > 0 and not has_experts
     return built
 
 
@@ -73,8 +79,8 @@ def _rope_depends_on_length(config: Any, context: int) -> bool:
 
 
 @cache
-def _check(config_json: str) -> tuple[bool, bool]:
-    """Returns whether the library's cache can be used, and whether a prefix tree can."""
+def _check(config_json: str) -> tuple[bool, bool, bool]:
+    """Returns whether the library's cache can be used, whether packed rows can, and a 16-bit stream."""
     values = json.loads(config_json)
     try:
         with _isolated():
@@ -82,14 +88,15 @@ def _check(config_json: str) -> tuple[bool, bool]:
                 reference = tiny_copy(safe_config(values), library_model)
             except Exception:
                 if values["model_type"] in _FIRST_TYPES:
-                    return True, False
+                    return True, False, False
                 raise
             records = [torch.randint(3, ORDINARY_TOKENS, (length,)) for length in _LENGTHS]
             ours = _adapted_copy(reference, values["model_type"])
             _check_independence(ours, records)
             _check_training(ours, reference, records[0])
             caches = _decodes_with_cache(ours, records[0])
-            return caches, values["model_type"] in _TREE_TYPES and _computes_tree(ours, *records)
+            packs = values["model_type"] in _PACKED_TYPES and _computes_packed(ours, *records)
+            return caches, packs, _accepts_half_stream(ours, records[1])
     except Exception as error:
         reason = error if isinstance(error, _MismatchError) else f"it fails with: {summary_of(error)}"
         raise HelioError(
@@ -169,7 +176,7 @@ def _check_training(ours: TransformersModel, reference: Any, ids: Tensor) -> Non
     logits = ours(ids[None])
     loss = F.cross_entropy(logits[0, :-1], ids[1:])
     if ours.router_loss is not None:
-        loss = loss + ours.router_loss.take([len(ids)], [1])
+        loss = loss + ours.router_loss.take([np.arange(len(ids))], [1])
     if _differs(logits, expected.logits):
         raise _MismatchError("its logits differ from those of transformers")
     if _differs(loss, expected.loss, 1e-5):
@@ -184,14 +191,28 @@ def _check_training(ours: TransformersModel, reference: Any, ids: Tensor) -> Non
         raise _MismatchError("its gradient differs from that of transformers")
 
 
-def _computes_tree(ours: TransformersModel, long: Tensor, short: Tensor) -> bool:
+def _computes_packed(ours: TransformersModel, long: Tensor, short: Tensor) -> bool:
     """With gradients, for the router loss. The attention window covers both shared and own tokens."""
-    rows = torch.stack([long, torch.cat([long[: -len(short)], short])])
+    rows = [long, torch.cat([long[: -len(short)], short]), short]
     ours.configure(0, compiled=False)
-    expected, tree = ours.hidden(rows), PrefixTree(list(rows.numpy()), len(long), rows.device)
+    expected = torch.cat([ours.hidden(row[None])[0] for row in rows])
+    packed = Packed([row.numpy() for row in rows], long.device, shares=True)
     bound_attention(ours)
     try:
-        return not _differs(tree.to_rows(ours.hidden(tree.tokens, None, tree)), expected)
+        return not _differs(
+            ours.hidden(packed.tokens, None, packed)[0, np.concatenate(packed.places)], expected
+        )
+    except Exception:
+        return False
+
+
+@torch.no_grad()
+def _accepts_half_stream(ours: TransformersModel, ids: Tensor) -> bool:
+    """Whether each layer takes a bfloat16 input beside its float32 parameters."""
+    ours.has_half_stream = True
+    try:
+        with torch.autocast("cpu", torch.bfloat16):
+            return bool(ours.hidden(ids[None]).isfinite().all())
     except Exception:
         return False
 

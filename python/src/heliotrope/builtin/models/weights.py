@@ -26,7 +26,7 @@ from torch import Tensor, nn
 
 from heliotrope.builtin.models.base_file import BaseFile, Located, files_behind, invalid_base, stored_bytes
 from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
-from heliotrope.builtin.models.frozen import FrozenMatrix, TransposedMatrix, quantize
+from heliotrope.builtin.models.frozen import FrozenMatrix, TransposedMatrix, join, quantize
 from heliotrope.builtin.models.layers import Dense, Embedding
 from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT, quantize_nf4
 from heliotrope.builtin.models.streamed import (
@@ -151,21 +151,15 @@ def materialize(
     quantized: bool,
     four_bit: bool = False,
     shared_with: nn.Module | None = None,
-    streamed: bool = False,
 ) -> None:
     """Give trainable parameters zeros and frozen ones the values in `base`.
 
     :param quantized: hold the frozen matrices in int8
     :param four_bit: with `quantized`, use NF4 for all but the embeddings and the head
     :param shared_with: an allocated model of the same base, whose frozen matrices are used, not copied
-    :param streamed: deprecated, use `load_matrices`. Leaves the frozen matrices in `base`, if that is a path.
     :raises HelioError: HELIO-4004 if `base` lacks a frozen tensor or is damaged
     """
     bits = (4 if four_bit else 8) if quantized else None
-    if streamed and shared_with is None and isinstance(base, Path):
-        allocate(model, device, base)
-        load_matrices([model], device, base, Holding(bits, streamed_rows=True), lambda _: None)
-        return
     with _opened(base, model) as (file, _):
         _allocate(model, device, file, shared_with)
         shared = set() if shared_with is None else set(shared_with.modules())
@@ -232,6 +226,10 @@ def load_matrices(
                 matrices[source] = _resident(file, source, device, holding.bits)
     for parent, key, source in places:
         _put(parent, key, source, matrices[source])
+    for module in models[0].modules():
+        parts = [getattr(module, name).frozen for name in getattr(module, "joined_layers", ())]
+        if parts and None not in parts:
+            join(parts)
 
 
 @contextmanager
@@ -293,7 +291,7 @@ def _put(parent: nn.Module, key: str, source: _Source, matrix: FrozenMatrix) -> 
 
 
 def _quantized(rows: Tensor, device: torch.device, bits: int | None) -> Sequence[Tensor]:
-    return quantize_nf4(rows.to(device)) if bits == 4 else quantize(rows) if bits == 8 else [rows]
+    return [rows] if bits is None else (quantize_nf4 if bits == 4 else quantize)(rows.to(device))
 
 
 def _piece_rows(outputs: int, inputs: int) -> list[tuple[int, int]]:

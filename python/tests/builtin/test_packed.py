@@ -1,4 +1,4 @@
-"""Common prefixes are computed once. The reference is unmodified `transformers` on one record at a time."""
+"""Packed records and shared prefixes. The reference is unmodified `transformers` on one record at a time."""
 
 # ruff: noqa: E402
 from dataclasses import replace
@@ -11,8 +11,9 @@ import numpy as np
 import torch
 import torch.nn.functional as F  # noqa: N812
 
+from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.models.families import build_model
-from heliotrope.builtin.models.prefix_tree import PrefixTree
+from heliotrope.builtin.models.packed import Packed
 from heliotrope.engine.policy import policy_gradient, score
 from tests.builtin.shallow_bases import shallow_model
 from tests.builtin.test_router_loss import assert_adds_router_gradient, gradient_of
@@ -32,7 +33,7 @@ from tests.builtin.tiny_bases import (
 )
 from tests.soak import in_soak
 
-# The 50 + 20 + 30 + 24 distinct input tokens of `BRANCHES`, rounded up to a multiple of 32.
+# The 50 + 20 + 30 + 24 distinct tokens of `BRANCHES` and a repeated one, rounded up to a multiple of 16.
 NODES = 128
 
 
@@ -47,17 +48,52 @@ def log_probs_of(model, ids, prompt):
     return -F.cross_entropy(model(ids[None, :-1]).logits[0, prompt - 1 :], ids[prompt:], reduction="none")
 
 
-def test_a_tree_has_one_node_for_each_distinct_prefix():
+def test_sorted_rows_share_all_but_their_last_token():
     random = np.random.default_rng(0)
     # 256 and 1 are ordered differently as bytes and as numbers.
-    rows = [random.choice([1, 2, 256], random.integers(1, 7)) for _ in range(60)]
-    tree, nodes = PrefixTree(rows, 8, CPU), {}
-    for row, own in zip(rows, tree.nodes, strict=True):
-        assert tree.tokens[0, own[: len(row)]].tolist() == row.tolist()
-        assert tree.positions[0, own[: len(row)]].tolist() == list(range(len(row)))
-        for depth in range(len(row)):
-            assert nodes.setdefault(tuple(row[: depth + 1]), own[depth]) == own[depth]
-    assert sorted(map(int, nodes.values())) == list(range(len(nodes)))
+    rows = sorted((random.choice([1, 2, 256], random.integers(1, 7)) for _ in range(60)), key=bytes)
+    packed, prefixes = Packed(rows, CPU, shares=True), {}
+    for row, places in zip(rows, packed.places, strict=True):
+        assert packed.tokens[0, places].tolist() == row.tolist()
+        assert packed.positions[0, places].tolist() == list(range(len(row)))
+        for depth, place in enumerate(places):
+            assert prefixes.setdefault(place, tuple(row[: depth + 1])) == tuple(row[: depth + 1])
+    repeated_rows = len(rows) - len({tuple(row) for row in rows})
+    assert sorted(prefixes) == list(range(len(set(prefixes.values())) + repeated_rows))
+
+
+@pytest.mark.parametrize("model_type", ["qwen3", "gemma3_text", "gpt_oss"])
+def test_unrelated_records_are_one_pass_without_padding(model_type, tmp_path):
+    model = shallow_model(model_type)
+    learner = learner_of((builtin_job if model_type == "qwen3" else job_of)(model), model, tmp_path)
+    passes = computed_tokens(learner.model)
+    assert_trains_like(learner, model, RECORDS)
+    # 19 + 100 + 6 + 39 tokens, rounded up to a multiple of 16.
+    assert passes == [176, 176]
+
+
+def test_a_context_may_be_shorter_than_the_filler(tmp_path):
+    model, ids = shallow_model("qwen3"), RECORDS[0][0][:4]
+    learner = learner_of(builtin_job(model) | {"context": 3}, model, tmp_path)
+    batch = Batch(ids[None, :-1], ids[None, 1:], np.ones((1, 3), np.float32))
+    assert learner.step(batch).loss == pytest.approx(-log_probs_of(model, ids, 1).mean().item(), abs=1e-5)
+
+
+def test_a_recurrent_model_keeps_its_rows(tmp_path):
+    model = shallow_model("lfm2")
+    learner = learner_of(job_of(model), model, tmp_path)
+    passes = computed_tokens(learner.model)
+    learner.step(batch_of())
+    assert passes == [100, 2 * 48, 16]
+
+
+def test_records_fill_passes_of_the_planned_size(tmp_path):
+    model, recorded = shallow_model("qwen3"), []
+    learner = learner_of(builtin_job(model), model, tmp_path)
+    learner.plan = replace(learner.plan, micro_rows=1)
+    learner._passes.after_micro_batch = recorded.append
+    assert_trains_like(learner, model, RECORDS)
+    assert recorded == [[1], [3, 0, 2]]
 
 
 # Windows and shared key-value layers; sinks, experts and eager attention; a fused projection.
@@ -89,21 +125,18 @@ def test_all_weights_of_the_builtin_families(model_type, tmp_path):
     assert learner.step(batch_of(BRANCHES)).tokens == sum(len(ids) - prompt for ids, prompt in BRANCHES)
 
 
-@pytest.mark.parametrize(("records", "dropout"), [(RECORDS, 0), (BRANCHES, 0.2)])
-def test_unrelated_records_and_dropout_give_the_bits_of_separate_rows(records, dropout, tmp_path):
-    model, gradients = shallow_model("qwen3"), []
+def test_dropout_shares_no_prefix(tmp_path):
+    model = shallow_model("qwen3")
     job = builtin_job(model)
-    job["inner"]["dropout"] = dropout
-    for shares in (True, False):
-        with patch("heliotrope.builtin.models.decoder.Decoder.shares_prefixes", shares):
-            learner = learner_of(job, model, tmp_path)
-        learner.step(batch_of(records))
-        gradients.append(gradient_of(learner))
-    assert torch.equal(*gradients)
+    job["inner"]["dropout"] = 0.2
+    learner = learner_of(job, model, tmp_path)
+    passes = computed_tokens(learner.model)
+    learner.step(batch_of(BRANCHES))
+    assert passes == [69 + 80 + 94 + 69 + 8]
 
 
 @pytest.mark.parametrize(("trained_context", "shares"), [(100, True), (64, False)])
-def test_longrope_shares_only_while_all_rows_have_the_same_frequencies(trained_context, shares):
+def test_longrope_packs_only_while_all_rows_have_the_same_frequencies(trained_context, shares):
     model = shallow_model("phi3")
     job, factors = job_of(model), {"short_factor": [1] * 8, "long_factor": [4] * 8}
     config, limit = job["model"]["config"], {"original_max_position_embeddings": trained_context}
@@ -111,7 +144,7 @@ def test_longrope_shares_only_while_all_rows_have_the_same_frequencies(trained_c
         "rope_parameters": config["rope_parameters"] | factors | limit | {"rope_type": "longrope"}
     }
     with torch.device("meta"):
-        assert build_model(job, VOCABULARY, [], 0).shares_prefixes == shares
+        assert build_model(job, VOCABULARY, [], 0).packs == shares
 
 
 def test_the_router_loss_counts_a_shared_token_in_each_of_its_rows(tmp_path):
@@ -126,11 +159,11 @@ def test_the_router_loss_counts_a_shared_token_in_each_of_its_rows(tmp_path):
 
 
 def test_a_recorded_micro_batch_has_the_gradient_of_its_rows(tmp_path):
-    """A verifier recomputes the listed rows, perhaps without a tree."""
+    """A verifier recomputes the listed rows, perhaps without shared prefixes."""
     model, recorded = shallow_model("qwen3"), []
     learner = learner_of(builtin_job(model), model, tmp_path)
     records = [BRANCHES[0], RECORDS[2], BRANCHES[1], RECORDS[3], BRANCHES[2]]
-    learner.plan = replace(learner.plan, micro_rows=2)
+    learner.plan = replace(learner.plan, micro_rows=1, checkpointed_layers=learner.model.layer_count)
     learner._passes.after_micro_batch = lambda rows: recorded.append((rows, gradient_of(learner)))
     learner.step(batch_of(records))
     assert sorted(row for rows, _ in recorded for row in rows) == [0, 1, 2, 3, 4]
@@ -145,7 +178,7 @@ def test_a_recorded_micro_batch_has_the_gradient_of_its_rows(tmp_path):
 
 
 @pytest.mark.parametrize("is_builtin", [True, False])
-def test_a_dpo_pair_is_one_pass_of_each_model(is_builtin, tmp_path):
+def test_dpo_pairs_are_one_pass_of_each_model(is_builtin, tmp_path):
     model = shallow_model("qwen3")
     learner = learner_of(
         (builtin_job if is_builtin else job_of)(model) | {"dpo": {"beta": 0.3}}, model, tmp_path
@@ -160,7 +193,7 @@ def test_a_dpo_pair_is_one_pass_of_each_model(is_builtin, tmp_path):
 
     passes = [computed_tokens(each) for each in learner._models]
     assert learner.step(batch_of(records, pairs=2)).loss == pytest.approx(loss.item(), abs=1e-4)
-    assert passes == [[128, 32, 32]] * 2
+    assert passes == [[128]] * 2
     assert_same_gradient(
         learner, torch.autograd.grad(loss, list(map(model.get_parameter, learner.parameters)))
     )
@@ -189,7 +222,7 @@ def test_a_grpo_group_computes_its_prompt_once(tmp_path):
 
 
 @pytest.mark.parametrize("checkpointed", [0, 2, 6])
-def test_a_tree_saves_no_more_for_the_backward_pass_than_a_planned_row(checkpointed, tmp_path):
+def test_shared_prefixes_save_no_more_for_the_backward_pass_than_a_planned_row(checkpointed, tmp_path):
     with patch.dict(SETTINGS, {"num_hidden_layers": 6, "intermediate_size": 256}):
         model = tiny_model("qwen3")
     learner = learner_of(builtin_job(model), model, tmp_path)
@@ -211,5 +244,5 @@ def test_a_tree_saves_no_more_for_the_backward_pass_than_a_planned_row(checkpoin
         learner.step(batch_of(BRANCHES))
     full_row, *packs = totals
     assert max(packs) <= full_row
-    # A tree has more tokens than one row, so it needs layers that are not yet checkpointed.
-    assert (len(packs) < len(BRANCHES)) == (checkpointed < 6)
+    # More tokens than one row's need layers that are not yet checkpointed. Two records are the same.
+    assert (len(packs) < len(BRANCHES) - 1) == (checkpointed < 6)

@@ -15,6 +15,7 @@ import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { weightFiles } from '../ml/models/shards.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { explainSystemError } from '../util/errors.ts';
+import { hashInThreads } from '../util/file-hash.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRebuildable } from '../util/json-file.ts';
 import { parsedFile } from '../util/parsed-files.ts';
@@ -59,16 +60,35 @@ function listedChecksum(file: string): string | undefined {
 /** By fingerprint, in case the state folder is read-only. */
 const known = new Map<string, string>();
 
+const recordOf = (fingerprint: string): string =>
+  path.join(baseHashesFolder(stateFolder(process.env)), `${fingerprint}.sha256.json`);
+
+const recalled = (fingerprint: string): string | undefined =>
+  known.get(fingerprint) ?? readRebuildable(recordOf(fingerprint), z.string().length(64));
+
+function remember(fingerprint: string, checksum: string): string {
+  known.set(fingerprint, checksum);
+  orUndefined(() => writeFileAtomic(recordOf(fingerprint), JSON.stringify(checksum)));
+  return checksum;
+}
+
 function cachedChecksum(file: string): string {
   const fingerprint = fingerprintOf(file);
   if (fingerprint === undefined) return checksumOf(file);
-  const record = path.join(baseHashesFolder(stateFolder(process.env)), `${fingerprint}.sha256.json`);
-  const stored = known.get(fingerprint) ?? readRebuildable(record, z.string().length(64));
-  if (stored !== undefined) return stored;
-  const checksum = checksumOf(file);
-  known.set(fingerprint, checksum);
-  orUndefined(() => writeFileAtomic(record, JSON.stringify(checksum)));
-  return checksum;
+  return recalled(fingerprint) ?? remember(fingerprint, checksumOf(file));
+}
+
+/**
+ * Hashes the shards of a full model on all cores, so that {@link modelChecksum} need not read them.
+ * @throws HelioError if a file cannot be read
+ */
+export async function hashShards(folder: string): Promise<void> {
+  const unknown = weightFiles(folder).flatMap((file) => {
+    const fingerprint = listedChecksum(file) === undefined ? fingerprintOf(file) : undefined;
+    return fingerprint === undefined || recalled(fingerprint) !== undefined ? [] : [{ file, fingerprint }];
+  });
+  const spans = unknown.map(({ file }) => [{ file, begin: 0, length: statSync(file).size }]);
+  for (const [i, checksum] of (await hashInThreads(spans, 1)).entries()) remember(unknown[i]!.fingerprint, checksum);
 }
 
 function checksumOf(file: string): string {

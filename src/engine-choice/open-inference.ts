@@ -2,6 +2,7 @@
 
 import { availableParallelism } from 'node:os';
 import { findPytorch } from '../accelerator/install/environment.ts';
+import { localBaseOf } from '../island/node/storage/local-base.ts';
 import { nodeRuntime } from '../ml/engine/node-runtime.ts';
 import { EmbeddedInference } from '../ml/inference/embedded-inference.ts';
 import type { InferenceEngine } from '../ml/inference/inference-engine.ts';
@@ -18,6 +19,7 @@ import type { Quantization } from '../ml/models/quantization.ts';
 import type { PyTorchChoice } from '../ml/pytorch/engine-choice.ts';
 import { forInference, PyTorchInference } from '../ml/pytorch/pytorch-inference.ts';
 import { countParameters, type ParameterArrays } from '../ml/tensor/parameters.ts';
+import type { TensorSource } from '../ml/tensor/tensor-source.ts';
 import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { requirePyTorch } from './local-devices.ts';
@@ -37,6 +39,8 @@ export interface InferenceOptions extends DeviceOption {
   readonly purpose: 'scores' | 'text';
   /** Whether PyTorch may round weights that do not fit in memory. Default: true. */
   readonly mayQuantize?: boolean | undefined;
+  /** Whether a GPU may compute `scores` in 16 bits, as training does. Default: false. */
+  readonly mayRound?: boolean | undefined;
   /** Default: all cores. */
   readonly threads?: number;
   /** How the embedded engine holds the weights for `text`. Called only if that engine is chosen. Default: float32. */
@@ -74,6 +78,10 @@ export const mayUsePyTorch = (model: LanguageConfig): boolean =>
   needsPyTorch(model) ||
   (countParameters(parametersOf(model)) >= MIN_GPU_PARAMETERS && findPytorch(process.env) !== undefined);
 
+/** Whether this machine has a GPU, and a PyTorch that may be able to use it. */
+export const hasPyTorchGpu = async (): Promise<boolean> =>
+  findPytorch(process.env) !== undefined && (await MACHINE.gpus(process.env)).length > 0;
+
 /** PyTorch for a model that needs it, or for a large one if PyTorch has a GPU. Undefined for the embedded engine. */
 export async function pyTorchFor(
   model: LanguageConfig,
@@ -94,6 +102,10 @@ export async function pyTorchFor(
   }
 }
 
+/** For `PyTorchInference`, which reads a model's own files several times as fast as Node can send them. */
+export const storedFileOf = (tensors: ReadonlyMap<string, TensorSource>): string | undefined =>
+  localBaseOf(tensors)?.file;
+
 /** @throws HelioError HELIO-2003 if a required PyTorch is missing, or the model does not fit in memory */
 export async function openInference(
   model: LanguageConfig,
@@ -110,11 +122,11 @@ export async function openInference(
     if (purpose === 'text') await engine.loadGenerator();
     return engine;
   }
-  const isExact = purpose === 'scores';
+  const isExact = purpose === 'scores' && options.mayRound !== true;
   const storages = options.mayQuantize === false && { storages: ['stored'] as const };
   // The system's temporary folder may be in memory.
   const streamFolder = stateFolder(process.env);
-  const settings = { model, parameters, threads, isExact, onLoading, streamFolder, ...storages };
+  const settings = { model, parameters, threads, isExact, onLoading, streamFolder, storedFileOf, ...storages };
   const engine = await PyTorchInference.create(choice, settings);
   const { deviceName, isOnCpu, storage, streamedLayers } = engine.placement;
   if (isOnCpu && choice.device !== 'cpu')

@@ -6,7 +6,6 @@ import { ENGINE_ERRORS } from '../island/node/suspension/engine-suspension.ts';
 import type { Ending } from '../island/runtime.ts';
 import { MAX_VERIFIED_BASE_PARAMETERS } from '../market/core/verification-rate.ts';
 import { checkPyTorchJob } from '../ml/pytorch/check-job.ts';
-import { downloadFormatOf } from '../ml/pytorch/download-format.ts';
 import { type BaseQuantization, type EngineChoice, FALLBACK_NOTICE } from '../ml/pytorch/engine-choice.ts';
 import { pyTorchReason } from '../protocol/run-file/requirements.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -92,12 +91,8 @@ export async function runWithFallback(
     const choice = choiceOf(selection) ?? { kind: 'embedded' };
     try {
       if (choice.kind !== 'pytorch' || !isWorthChecking(preview, options)) return choice;
-      await check(choice, preview.job);
-      if (needsNoOriginal(preview.job))
-        baseQuantization = await downloadFormatOf(choice, preview.job).catch((error: unknown) => {
-          if (!(error instanceof HelioError)) throw error;
-          return void options.log(`the base model is stored unquantized, because PyTorch failed: ${error.what}`);
-        });
+      const quantization = await check(choice, preview.job);
+      if (needsNoOriginal(preview.job)) baseQuantization = quantization;
       return engineOf(selection);
     } catch (error) {
       if (!(error instanceof HelioError) || !selection.mayFallBack) throw error;

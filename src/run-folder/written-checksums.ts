@@ -1,5 +1,6 @@
 import { closeSync, openSync } from 'node:fs';
 import { orUndefined } from '../util/attempt.ts';
+import { CHECKSUM_THREAD } from '../util/file-hash.ts';
 import { type Writing, type Written, writeInBackground } from '../util/files.ts';
 import { ThreadClient } from '../util/threads.ts';
 
@@ -16,7 +17,7 @@ export async function writeWithChecksums(writing: Writing): Promise<ReadonlyMap<
   let thread: ThreadClient | undefined;
   const catchUp = async (descriptor: number | undefined): Promise<string | undefined> => {
     if (descriptor === undefined) return undefined;
-    thread ??= new ThreadClient(new URL('./checksum-thread', import.meta.url), 'checksum');
+    thread ??= new ThreadClient(CHECKSUM_THREAD, 'checksum');
     return thread.call<string>('catchUp', [descriptor]);
   };
   const follow = ({ file, temporary, bytes }: Written): void => {

@@ -82,8 +82,11 @@ export interface Written {
   readonly bytes: number;
 }
 
-/** File writes in short steps. A step that yields a descriptor asks for that file to be synced. */
-export type Writing = Generator<number | Written | undefined, void, void>;
+/**
+ * File writes in short steps. A step that yields a descriptor asks for that file to be synced. Only
+ * {@link writeInBackground} can wait for a promise.
+ */
+export type Writing = Generator<number | Written | Promise<void> | undefined, void, void>;
 
 export function writeNow(writing: Writing): void {
   for (let step = writing.next(); step.done !== true; step = writing.next()) {
@@ -105,8 +108,9 @@ export async function writeInBackground(
 ): Promise<void> {
   let sinceMs = performance.now();
   for (const step of writing) {
-    if (typeof step === 'object') onWritten(step);
-    if (typeof step === 'number') await promisify(fsync)(step).catch((error: unknown) => writing.throw(error));
+    const pending = typeof step === 'number' ? promisify(fsync)(step) : step;
+    if (pending !== undefined && !(pending instanceof Promise)) onWritten(pending);
+    if (pending instanceof Promise) await pending.catch((error: unknown) => writing.throw(error));
     else if (performance.now() - sinceMs > TURN_MS) await nextTurn();
     else continue;
     sinceMs = performance.now();

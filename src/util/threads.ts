@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import { type MessagePort, parentPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { reviveFloatFiles } from './float-files.ts';
 import { NATIVE_CALL_TIMEOUT_MS, NativeCallGuard } from './native-calls.ts';
@@ -48,6 +49,38 @@ export class ThreadClient implements Thread {
     this.#worker.unref();
     void this.#nativeCalls.close().then(() => this.#worker.terminate());
   }
+}
+
+/** More threads would only wait for the disk. */
+const MAX_POOL_THREADS = 8;
+
+/**
+ * Calls a method of a thread's module once for each list of arguments, in as many threads as there are cores. After a
+ * failure, the calls in progress end first, so that each can clean up.
+ * @returns the results in order
+ */
+export async function callInThreads<T>(
+  module: URL,
+  method: string,
+  calls: readonly (readonly unknown[])[],
+  signal?: AbortSignal,
+): Promise<readonly T[]> {
+  const [waiting, results, errors] = [calls.entries(), [] as T[], [] as unknown[]];
+  const work = async (): Promise<void> => {
+    const thread = new ThreadClient(module, method);
+    try {
+      for (const [i, args] of waiting) {
+        signal?.throwIfAborted();
+        if (errors.length === 0) results[i] = await thread.call<T>(method, args);
+      }
+    } catch (error) {
+      errors.push(error);
+    }
+    await thread.end();
+  };
+  await Promise.all(Array.from({ length: Math.min(calls.length, availableParallelism(), MAX_POOL_THREADS) }, work));
+  if (errors.length > 0) throw errors[0];
+  return results;
 }
 
 /** Inside a worker thread: the port to the parent thread. */

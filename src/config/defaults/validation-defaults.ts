@@ -47,7 +47,7 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
       ? []
       : [
           because('records stay whole, unless they are long texts', 'data', { packing: fitted.packing }),
-          because('a tenth of the data, or less if that gives a steady loss', 'data', { heldOut: fitted.heldOut }),
+          because('enough for a steady loss, unless validating that would take over 5 % of the run', 'data', { heldOut: fitted.heldOut }),
           !fitted.packing && because('fits the records, apart from rare long ones', '', { context }),
           !fitted.packing &&
             because('the held-out records, with their padding', 'evaluation', { tokens: fitted.validationTokens }),
@@ -56,7 +56,7 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
 }
 
 /** Training between two validations covers this many times the validated data, or one epoch if that is less. */
-const TRAINED_PER_VALIDATED = 9;
+const TRAINED_PER_VALIDATED = 20;
 const ENOUGH_VALIDATIONS = 100;
 
 /** Sites validate on different data from one time to the next, and ε does not cover a choice by validation loss. */

@@ -22,7 +22,7 @@ import {
 } from './model.ts';
 import { requireModelFolder } from './model-folder.ts';
 import { OpenedArrays, type Origin, originOf } from './origin.ts';
-import { openAsOne, SHARD_BYTES, weightFiles, writingShards } from './shards.ts';
+import { openAsOne, SHARD_BYTES, type Sharding, weightFiles, writingShards } from './shards.ts';
 import { HEAD } from './transformers.ts';
 
 export interface SavedModel {
@@ -63,7 +63,7 @@ export function saveWeights(
   tokenIds: TokenIds | undefined = undefined,
   shardBytes: number = SHARD_BYTES,
 ): void {
-  writeNow(savingWeights(folder, saved, tokenIds, shardBytes));
+  writeNow(savingWeights(folder, saved, tokenIds, { bytes: shardBytes }));
 }
 
 /** The steps of {@link saveWeights}. */
@@ -71,7 +71,7 @@ export function* savingWeights(
   folder: string,
   saved: SavedModel,
   tokenIds: TokenIds | undefined,
-  shardBytes: number = SHARD_BYTES,
+  sharding: Sharding = { bytes: SHARD_BYTES },
 ): Writing {
   const { model, parameters, origin = originOf(parameters) } = saved;
   const tensors = savedTensors(saved);
@@ -85,7 +85,7 @@ export function* savingWeights(
     writeFileAtomic(path.join(folder, 'config.json'), json({ ...huggingFaceConfigOf(model, tokenIds), ...type }));
   }
   for (const [name, bytes] of origin.companions ?? []) writeFileAtomic(path.join(folder, name), bytes);
-  yield* writingShards(folder, tensors, shardBytes);
+  yield* writingShards(folder, tensors, sharding);
 }
 
 /**

@@ -26,29 +26,31 @@ const UNFINISHED = /^model(-\d+-of-\d+)?\.safetensors\.\d+\.tmp$/;
 
 type Tensors = ReadonlyMap<string, TensorSource>;
 
+export interface Sharding {
+  /** The maximum size of a shard. */
+  readonly bytes: number;
+  /** Writes the files of `shardsOf` in another way, if there are several. It needs `writeInBackground`. */
+  readonly writeAll?: (names: readonly string[]) => Promise<void>;
+}
+
 /** Writes the shards, then the index, then removes shards left by an earlier save. */
 export function writeShards(folder: string, tensors: Tensors, shardBytes: number): void {
-  writeNow(writingShards(folder, tensors, shardBytes));
+  writeNow(writingShards(folder, tensors, { bytes: shardBytes }));
 }
 
 /** The steps of {@link writeShards}. */
-export function* writingShards(folder: string, tensors: Tensors, shardBytes: number): Writing {
+export function* writingShards(folder: string, tensors: Tensors, { bytes, writeAll }: Sharding): Writing {
   removeAbandoned(folder);
-  const shards = cutIntoShards(tensors, shardBytes);
-  if (shards.length === 1) {
-    yield* writingPieces(path.join(folder, SINGLE), layOutSafetensors(tensors).pieces(true));
-    rmSync(path.join(folder, INDEX), { force: true });
-    return removeOthers(folder, new Set([SINGLE]));
-  }
-  const map: Record<string, string> = {};
-  const names = shards.map((_, i) => `model-${digits(i + 1)}-of-${digits(shards.length)}.safetensors`);
-  for (const [i, shard] of shards.entries()) {
-    yield* writingPieces(path.join(folder, names[i]!), layOutSafetensors(shard).pieces(true));
-    for (const name of shard.keys()) map[name] = names[i]!;
-  }
+  const shards = shardsOf(tensors, bytes);
+  if (writeAll !== undefined && shards.size > 1) yield writeAll([...shards.keys()]);
+  else
+    for (const [name, shard] of shards)
+      yield* writingPieces(path.join(folder, name), layOutSafetensors(shard).pieces(true));
+  const map = Object.fromEntries([...shards].flatMap(([file, shard]) => [...shard.keys()].map((name) => [name, file])));
   const index = { metadata: { total_size: totalBytes(tensors) }, weight_map: map };
-  writeFileAtomic(path.join(folder, INDEX), `${JSON.stringify(index, null, 2)}\n`);
-  removeOthers(folder, new Set(names));
+  if (shards.size === 1) rmSync(path.join(folder, INDEX), { force: true });
+  else writeFileAtomic(path.join(folder, INDEX), `${JSON.stringify(index, null, 2)}\n`);
+  removeOthers(folder, new Set(shards.keys()));
 }
 
 const digits = (number: number): string => String(number).padStart(5, '0');
@@ -70,8 +72,8 @@ function removeAbandoned(folder: string): void {
   for (const name of namesIn(folder)) if (UNFINISHED.test(name)) rmSync(path.join(folder, name), { force: true });
 }
 
-/** Fills each shard with consecutive tensors up to the size limit. */
-function cutIntoShards(tensors: Tensors, shardBytes: number): readonly Tensors[] {
+/** Fills each shard with consecutive tensors up to the size limit. @returns the shards by file name */
+export function shardsOf(tensors: Tensors, shardBytes: number): ReadonlyMap<string, Tensors> {
   let last = new Map<string, TensorSource>();
   let filled = 0;
   const shards = [last];
@@ -85,7 +87,8 @@ function cutIntoShards(tensors: Tensors, shardBytes: number): readonly Tensors[]
     last.set(name, tensor);
     filled += bytes;
   }
-  return shards;
+  if (shards.length === 1) return new Map([[SINGLE, tensors]]);
+  return new Map(shards.map((shard, i) => [`model-${digits(i + 1)}-of-${digits(shards.length)}.safetensors`, shard]));
 }
 
 /** Removes stale weight files. Call it last, because the tensors being saved may be read from them. */

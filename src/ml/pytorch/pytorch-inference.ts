@@ -29,12 +29,16 @@ export interface PyTorchInferenceOptions {
   readonly model: LanguageConfig | ClassifierConfig;
   readonly parameters: ParameterArrays;
   readonly threads: number;
-  /** Decode in float32 also on a GPU. Likelihoods are always computed in float32. */
+  /** Compute in float32 also on a GPU. */
   readonly isExact: boolean;
   /** The first of these that fits in memory is used. Default: all. */
   readonly storages?: readonly InferencePlacement['storage'][];
   /** Where layers that do not fit in memory are kept, in the last of `storages`. Without it, all must fit. */
   readonly streamFolder?: string;
+  /** Finds the safetensors file, or the index of shards, that has exactly these tensors. Python then reads it itself. */
+  readonly storedFileOf?: (tensors: ReadonlyMap<string, TensorSource>) => string | undefined;
+  /** Refuse to load the model, with HELIO-2003, if it does not fit in the GPU's memory. */
+  readonly needsGpu?: boolean;
   /** Called for each piece of the weights that is loaded. */
   readonly onLoading?: (() => void) | undefined;
 }
@@ -55,7 +59,7 @@ export class PyTorchInference implements InferenceEngine {
   }
 
   /**
-   * Streams the weights to Python, a few megabytes at a time. Adapters stay unmerged, in float32.
+   * Streams the weights that are in no file to Python, a few megabytes at a time. Adapters stay unmerged, in float32.
    * @param replaced an engine that is no longer needed; taking over its process saves the start of Python
    * @throws HelioError HELIO-2003 if the model does not fit in memory, HELIO-4006 if PyTorch cannot build it
    */
@@ -97,8 +101,11 @@ export class PyTorchInference implements InferenceEngine {
         isExact,
       });
       const placement = header.placement as InferencePlacement;
+      if (placement.isOnCpu && options.needsGpu === true)
+        throw new HelioError('HELIO-2003', "The model does not fit in the GPU's free memory.", 'Close other programs.');
+      const path = placement.storage === 'bfloat16' ? undefined : options.storedFileOf?.(sources(frozen));
       const file = placement.storage === 'bfloat16' ? layOutSafetensors(sources(frozen, in16Bits)) : stored;
-      let reply = await channel.request({ op: 'load' });
+      let reply = await channel.request({ op: 'load', path });
       while (reply.header.read !== undefined) {
         onLoading?.();
         reply = await channel.request({}, file.subarray(...(reply.header.read as [number, number])));

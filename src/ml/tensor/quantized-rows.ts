@@ -19,14 +19,6 @@ const NF4_LEVELS = Float32Array.from([
 ]);
 const NF4_BLOCK = 64;
 const NF4_MIDPOINTS = NF4_LEVELS.map((level, code) => (level + (NF4_LEVELS[code + 1] ?? Infinity)) / 2);
-/** The code at the start of each bin of [−1, 1]. A bin holds at most one midpoint, so one comparison finds a code. */
-const BINS_PER_UNIT = 128;
-const NF4_BIN_CODES = Uint8Array.from({ length: 2 * BINS_PER_UNIT + 1 }, (_, bin) =>
-  NF4_MIDPOINTS.findIndex((midpoint) => bin / BINS_PER_UNIT - 1 <= midpoint),
-);
-/** Adding and subtracting this rounds a double to an integer, ties to even. */
-const ROUNDING_SHIFT = 1.5 * 2 ** 52;
-const MIN_FLOAT32 = 2 ** -126;
 
 /** The number of code bytes and of scales in a row. NF4 pads a row with zeros to whole blocks. */
 export function rowSizes(format: RowFormat, columns: number): { readonly codes: number; readonly scales: number } {
@@ -45,38 +37,58 @@ export function fakeQuantizeRows(format: RowFormat, values: Float32Array, column
 interface Kernel {
   readonly memory: WasmMemory;
   readonly FREE: { readonly value: number };
+  encodeBlocks(levels: number, begin: number, end: number, codes: number, scales: number): void;
   roundBlocks(levels: number, begin: number, end: number): void;
+  encodeInt8Row(begin: number, end: number, codes: number): number;
   roundInt8Row(begin: number, end: number): void;
 }
-let kernel: Kernel | undefined;
-/** Whole blocks that fit in the kernel's initial memory. */
+let loaded: Kernel | undefined;
+/** Whole blocks that stay in the CPU's cache. */
 const KERNEL_VALUES = 2 ** 14;
 
+/** The kernel, and the addresses of the NF4 table, of `count` floats, and of as many bytes for their codes and scales. */
+function workspace(count: number): { kernel: Kernel; levels: number; begin: number; end: number } {
+  loaded ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
+  const levels = loaded.FREE.value;
+  const begin = levels + 8 * NF4_LEVELS.length;
+  reserveBytes(loaded.memory, begin + 5 * count);
+  new Float32Array(loaded.memory.buffer, levels).set([...NF4_LEVELS, ...NF4_MIDPOINTS]);
+  return { kernel: loaded, levels, begin, end: begin + 4 * count };
+}
+
 function roundInt8(values: Float32Array, columns: number): void {
-  kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
-  const [begin, width] = [kernel.FREE.value, 4 * Math.ceil(columns / 4)];
-  reserveBytes(kernel.memory, begin + 4 * width);
-  const memory = new Float32Array(kernel.memory.buffer, begin, width);
-  const row = memory.subarray(0, columns);
+  const { kernel, begin, end } = workspace(4 * Math.ceil(columns / 4));
+  const row = new Float32Array(kernel.memory.buffer, begin, (end - begin) / 4);
   for (let at = 0; at < values.length; at += columns) {
-    memory.fill(0, columns).set(values.subarray(at, at + columns));
-    kernel.roundInt8Row(begin, begin + 4 * width);
-    values.set(row, at);
+    row.fill(0, columns).set(values.subarray(at, at + columns));
+    kernel.roundInt8Row(begin, end);
+    values.set(row.subarray(0, columns), at);
   }
 }
 
+/** Symmetric, with one scale per row. */
+function quantizeInt8(values: Float32Array, columns: number): QuantizedRows {
+  const { kernel, begin, end } = workspace(4 * Math.ceil(columns / 4));
+  const row = new Float32Array(kernel.memory.buffer, begin, (end - begin) / 4).fill(0);
+  const rowCodes = new Int8Array(kernel.memory.buffer, end, columns);
+  const [codes, scales] = [new Int8Array(values.length), new Float32Array(values.length / columns)];
+  for (let at = 0; at < values.length; at += columns) {
+    row.set(values.subarray(at, at + columns));
+    scales[at / columns] = kernel.encodeInt8Row(begin, end, end);
+    codes.set(rowCodes, at);
+  }
+  return { codes, scales };
+}
+
 function roundNf4(values: Float32Array, columns: number): void {
-  kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
-  const levelsAt = kernel.FREE.value;
-  const memory = new Float32Array(kernel.memory.buffer, levelsAt);
-  memory.set([...NF4_LEVELS, ...NF4_MIDPOINTS]);
-  const first = 2 * NF4_LEVELS.length;
+  const { kernel, levels, begin } = workspace(KERNEL_VALUES);
   const blocks = padded(values, columns);
-  for (let begin = 0; begin < blocks.length; begin += KERNEL_VALUES) {
-    const piece = blocks.subarray(begin, begin + KERNEL_VALUES);
-    memory.set(piece, first);
-    kernel.roundBlocks(levelsAt, levelsAt + 4 * first, levelsAt + 4 * (first + piece.length));
-    piece.set(memory.subarray(first, first + piece.length));
+  for (let at = 0; at < blocks.length; at += KERNEL_VALUES) {
+    const piece = blocks.subarray(at, at + KERNEL_VALUES);
+    const copy = new Float32Array(kernel.memory.buffer, begin, piece.length);
+    copy.set(piece);
+    kernel.roundBlocks(levels, begin, begin + piece.byteLength);
+    piece.set(copy);
   }
   if (blocks === values) return;
   const width = 2 * rowSizes('nf4', columns).codes;
@@ -84,28 +96,18 @@ function roundNf4(values: Float32Array, columns: number): void {
     values.set(blocks.subarray(row * width, row * width + columns), row * columns);
 }
 
-/** The largest magnitude in each group of `size` values. Comparing their bits is faster, and keeps a NaN. */
-function maxMagnitudes(values: Float32Array, size: number): Float32Array {
-  const bits = new Int32Array(values.buffer, values.byteOffset, values.length);
-  const maxima = new Int32Array(values.length / size);
-  for (let group = 0, i = 0; group < maxima.length; group++) {
-    let max = 0;
-    for (const end = i + size; i < end; i++) {
-      const excess = ((bits[i]! & 0x7fffffff) - max) | 0;
-      max = (max + (excess & ~(excess >> 31))) | 0;
-    }
-    maxima[group] = max;
+/** As bitsandbytes, without double quantization. */
+function quantizeNf4(blocks: Float32Array): QuantizedRows {
+  const { kernel, levels, begin, end } = workspace(KERNEL_VALUES);
+  const [{ buffer }, scalesAt] = [kernel.memory, end + KERNEL_VALUES / 2];
+  const [codes, scales] = [new Uint8Array(blocks.length / 2), new Float32Array(blocks.length / NF4_BLOCK)];
+  for (let at = 0; at < blocks.length; at += KERNEL_VALUES) {
+    const piece = blocks.subarray(at, at + KERNEL_VALUES);
+    new Float32Array(buffer, begin).set(piece);
+    kernel.encodeBlocks(levels, begin, begin + piece.byteLength, end, scalesAt);
+    codes.set(new Uint8Array(buffer, end, piece.length / 2), at / 2);
+    scales.set(new Float32Array(buffer, scalesAt, piece.length / NF4_BLOCK), at / NF4_BLOCK);
   }
-  return new Float32Array(maxima.buffer);
-}
-
-/** Symmetric, with one scale per row. */
-function quantizeInt8(values: Float32Array, columns: number): QuantizedRows {
-  const scales = maxMagnitudes(values, columns).map((max) => Math.max(Math.fround(max / 127), MIN_FLOAT32));
-  const codes = new Int8Array(values.length);
-  for (let row = 0, i = 0; row < scales.length; row++)
-    for (const [scale, end] = [scales[row]!, i + columns]; i < end; i++)
-      codes[i] = Math.fround(values[i]! / scale) + ROUNDING_SHIFT - ROUNDING_SHIFT;
   return { codes, scales };
 }
 
@@ -115,22 +117,4 @@ function padded(values: Float32Array, columns: number): Float32Array {
   const result = new Float32Array(rows * width);
   for (let row = 0; row < rows; row++) result.set(values.subarray(row * columns, (row + 1) * columns), row * width);
   return result;
-}
-
-function nf4Code(scaled: number): number {
-  const code = NF4_BIN_CODES[((scaled + 1) * BINS_PER_UNIT) | 0]!;
-  return scaled > NF4_MIDPOINTS[code]! ? code + 1 : code;
-}
-
-/** As bitsandbytes, without double quantization. */
-function quantizeNf4(values: Float32Array): QuantizedRows {
-  const scales = maxMagnitudes(values, NF4_BLOCK);
-  const codes = new Uint8Array(values.length / 2);
-  for (let block = 0, i = 0; block < scales.length; block++) {
-    const inverse = Math.fround(1 / Math.max(scales[block]!, MIN_FLOAT32));
-    for (const end = i + NF4_BLOCK; i < end; i += 2)
-      codes[i >> 1] =
-        (nf4Code(Math.fround(values[i]! * inverse)) << 4) | nf4Code(Math.fround(values[i + 1]! * inverse));
-  }
-  return { codes, scales };
 }

@@ -22,7 +22,7 @@ import {
 } from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
-import { removeShards, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
+import { removeShards, type Sharding, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
 import { saveTokenizer, tokenIdsOf, writeTokenizerFiles } from '../../ml/models/tokenizer-files.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
@@ -119,6 +119,7 @@ export function* savingTrained(
   parameters: ParameterArrays,
   say: (sentence: string) => void = () => {},
   mergeInto: BaseStorage = defaultBaseOf(prepared.job),
+  sharding: Sharding | undefined = undefined,
 ): Writing {
   const { model, tokenizer, job, preparation } = prepared;
   if (model === null) return yield* savingExternal(folder, prepared, parameters);
@@ -138,7 +139,7 @@ export function* savingTrained(
   const inUnits = scaling !== undefined && (model.architecture === 'mlp' || isClassifier(model));
   const merged = mergedParameters(model, inUnits ? inOriginalUnits(model, parameters, scaling) : parameters, mergeInto);
   const whole = { origin, model: withoutLora(model), parameters: merged };
-  yield* savingWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
+  yield* savingWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer), sharding);
   try {
     // A large base is read for minutes, during which it may be written to.
     if (mustMatchBase) requireSameBase(job, prepared.dataFolder);

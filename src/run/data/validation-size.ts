@@ -12,7 +12,14 @@ import { integer } from '../../util/format.ts';
 import type { RecordSurvey } from './record-survey.ts';
 
 /** Fewer records give a validation loss that is too noisy to choose the best model. */
-const MIN_RECORDS = 128;
+const STEADY_RECORDS = 128;
+/**
+ * Validating this share before training and after each of three epochs takes under 5 % of a run. With LoRA, a
+ * forward pass is almost half of a step.
+ */
+const AFFORDABLE_SHARE = 0.07;
+/** A small data set holds out this many records or sequences even if they cost more, up to the schema's share. */
+const MIN_RECORDS = 10;
 /** By default, validation data that the user has chosen are sampled only above this many records. */
 const MAX_CHOSEN_RECORDS = 1_000;
 const MAX_EVALUATION_TOKENS = 100_000_000;
@@ -20,7 +27,10 @@ const MEASURED_RECORDS = 64;
 /** Generous, so that plain text fills `evaluation.tokens`. */
 const BYTES_PER_TOKEN = 8;
 
-/** The job with a default `data.validationFraction` lowered to `evaluation.tokens`, or to 128 records if that is more. */
+/**
+ * The job with a default `data.validationFraction` lowered to what is affordable. Large data hold out only
+ * `evaluation.tokens`, or 128 records if that is more.
+ */
 export function withValidationFraction(
   job: Job,
   files: readonly CorpusFile[],
@@ -42,7 +52,10 @@ export function withValidationFraction(
     if (sample.push(record) === MEASURED_RECORDS) break;
   const tokens =
     records > 0 ? (records * countTokens(tokenizer, sample)) / sample.length : sum('bytes') / BYTES_PER_TOKEN;
-  const wanted = Math.max(MIN_RECORDS / documents, Math.max(job.evaluation.tokens, 2 * job.context) / tokens);
+  const steady = Math.max(STEADY_RECORDS / documents, Math.max(job.evaluation.tokens, 2 * job.context) / tokens);
+  const min = Number.isFinite(documents) ? MIN_RECORDS / documents : (MIN_RECORDS * job.context) / tokens;
+  // The user's `evaluation.tokens` may cost more.
+  const wanted = isDefault(job, 'evaluation.tokens') ? Math.min(steady, Math.max(AFFORDABLE_SHARE, min)) : steady;
   const unit = 10 ** (Math.floor(Math.log10(wanted)) - 2);
   const heldOut = Number((Math.ceil(wanted / unit - 1e-6) * unit).toPrecision(3));
   return heldOut < data.heldOut ? { ...job, data: { ...data, heldOut } } : job;

@@ -29,7 +29,7 @@ export interface TextScores {
   readonly sourceLosses?: Readonly<Record<string, number>>;
 }
 
-export interface ScoringOptions extends Pick<InferenceOptions, 'device' | 'mayQuantize'> {
+export interface ScoringOptions extends Pick<InferenceOptions, 'device' | 'mayQuantize' | 'mayRound'> {
   readonly notify: (notice: string) => void;
   /** Receives the share of a model's sequences that is done. */
   readonly onProgress: (share: number) => void;

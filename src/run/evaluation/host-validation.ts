@@ -13,10 +13,13 @@ export interface Measured {
   readonly sourceLosses?: Readonly<Record<string, number>> | undefined;
 }
 
+/** The base into which an adapter is merged. With `unmerged`, it stays beside the original base. */
+type MergedInto = BaseStorage | 'unmerged';
+
 export type MeasureRequest =
   | { readonly kind: 'open'; readonly folder: string; readonly model: LanguageConfig }
   /** `trained`: a LoRA adapter, the model in the run's folder, or undefined for the base alone. */
-  | { readonly kind: 'measure'; readonly trained: ParameterArrays | 'saved' | undefined; readonly base: BaseStorage };
+  | { readonly kind: 'measure'; readonly trained: ParameterArrays | 'saved' | undefined; readonly base: MergedInto };
 
 export interface MeasureReply {
   readonly measured?: Measured;
@@ -59,16 +62,21 @@ export class HostValidation {
     return this.#isNotFinite;
   }
 
+  /** False if this host cannot validate the model, or has failed to. */
+  async isAble(): Promise<boolean> {
+    if (this.#child === undefined) await this.#start();
+    return this.#failure === undefined;
+  }
+
   /**
-   * The loss of the weights that `savingTrained` would write, as `heliotrope eval` computes it.
+   * The loss of the weights that `savingTrained` would write, as `heliotrope eval` computes it. A GPU uses 16 bits.
    * @returns undefined after a failure
    */
   async measure(
     trained: (() => ParameterArrays) | 'saved' | undefined,
-    base: BaseStorage,
+    base: MergedInto,
   ): Promise<Measured | undefined> {
-    if (this.#child === undefined) await this.#start();
-    if (this.#failure !== undefined) return undefined;
+    if (!(await this.isAble())) return undefined;
     return this.#ask({ kind: 'measure', trained: trained === 'saved' ? trained : trained?.(), base });
   }
 

@@ -1,11 +1,9 @@
 /** Low-priority child process that validates the models which a run could save, or has saved. `host-validation.ts` starts it. */
 
 import { availableParallelism } from 'node:os';
-import { findPytorch } from '../../accelerator/install/environment.ts';
 import { openBase, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
-import { requireEngineFor } from '../../engine-choice/open-inference.ts';
-import { MACHINE } from '../../engine-choice/select-engine.ts';
+import { hasPyTorchGpu, requireEngineFor } from '../../engine-choice/open-inference.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { mergedParameters } from '../../ml/models/dequantized-base.ts';
 import { withoutLora } from '../../ml/models/hugging-face.ts';
@@ -42,9 +40,7 @@ async function openValidation(folder: string, model: LanguageConfig) {
   for (const item of text.items()) for (const { length } of item) tokens += length;
   // DPO also runs the reference model.
   const cpuS = ((job.dpo === undefined ? 2 : 4) * parameterCount * tokens) / (CORE_FLOPS * availableParallelism());
-  const hasGpu = async (): Promise<boolean> =>
-    findPytorch(process.env) !== undefined && (await MACHINE.gpus(process.env)).length > 0;
-  if (cpuS > MAX_PASS_S && !(await hasGpu())) throw tooSlow(cpuS);
+  if (cpuS > MAX_PASS_S && !(await hasPyTorchGpu())) throw tooSlow(cpuS);
   const base = job.model.base === undefined ? undefined : openBase(job, folder).parameters;
   return { folder, job, text, model, initial: () => initialParameters({ model, job, base, fragments: [] }) };
 }
@@ -58,14 +54,17 @@ async function measure(
       ? openModel(folder).parameters
       : trained === undefined
         ? initial()
-        : mergedParameters(model, joinArrays(initial(), trained), base);
+        : base === 'unmerged'
+          ? joinArrays(initial(), trained)
+          : mergedParameters(model, joinArrays(initial(), trained), base);
   const beganMs = performance.now();
   const onProgress = (share: number): void => {
     const elapsedS = (performance.now() - beganMs) / 1000;
     if (elapsedS > PREDICTABLE_S && share > 0.02 && elapsedS / share > 2 * MAX_PASS_S) throw tooSlow(elapsedS / share);
   };
-  const options = { notify: () => {}, onProgress, mayQuantize: false };
-  const scores = await evaluateText({ model: withoutLora(model), parameters }, text, job, folder, options);
+  const options = { notify: () => {}, onProgress, mayQuantize: false, mayRound: true };
+  const used = base === 'unmerged' ? model : withoutLora(model);
+  const scores = await evaluateText({ model: used, parameters }, text, job, folder, options);
   if (job.dpo === undefined) return { loss: scores.loss, tokens: scores.tokens, sourceLosses: scores.sourceLosses };
   const { dpoLoss, pairs, rewardAccuracy } = scores.preferences!;
   if (dpoLoss === undefined) throw new Error('the reference model could not be run');

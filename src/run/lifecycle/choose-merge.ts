@@ -34,6 +34,10 @@ export interface MergeFacts {
 /** Each returns undefined if the host cannot measure. */
 export interface Measurer {
   merge(base: BaseStorage): Promise<Measured | undefined>;
+  /** The adapter beside the original base, which needs no merge. */
+  adapter(): Promise<Measured | undefined>;
+  /** Like `merge`, but saves the model first, and reads it from its files. */
+  saved(base: BaseStorage): Promise<Measured | undefined>;
   base(): Promise<Measured | undefined>;
 }
 
@@ -65,8 +69,15 @@ export async function chooseMerge(facts: MergeFacts, measurer: Measurer): Promis
     validated?.format === format && outdated === undefined ? after!.loss : undefined;
   const quantized = distinctFormats(validations.flatMap(({ bases }) => bases)).filter(isQuantized);
 
+  // Merging a model that is large enough to be rounded takes longer than validating it, so it is merged only once.
+  const expected = unmeasuredChoice(facts);
+  const measure = (base: BaseStorage): Promise<Measured | undefined> => {
+    if (isRounded && base.format === expected.format) return measurer.saved(base);
+    return isRounded && !isQuantized(base) ? measurer.adapter() : measurer.merge(base);
+  };
+
   const isKnown = islandLoss(ORIGINAL_BASE) !== undefined && !isRounded;
-  const original = isKnown ? undefined : await measurer.merge(ORIGINAL_BASE);
+  const original = isKnown ? undefined : await measure(ORIGINAL_BASE);
   const originalLoss = isKnown ? after!.loss : original?.loss;
   const isSameData = original === undefined || after === undefined || original.tokens === after.tokens;
   const candidates = [{ base: ORIGINAL_BASE, measured: original, loss: originalLoss ?? islandLoss(ORIGINAL_BASE) }];
@@ -76,15 +87,17 @@ export async function chooseMerge(facts: MergeFacts, measurer: Measurer): Promis
     const isSettled =
       known !== undefined &&
       (!isClearlyBetter(known, originalLoss ?? 0) || (base.format === 'rotated-int8' && !isRounded));
-    const measured = isSettled ? undefined : await measurer.merge(base);
+    const measured = isSettled ? undefined : await measure(base);
     candidates.push({ base, measured, loss: measured?.loss ?? known });
   }
   const byLoss = candidates.filter(({ loss }) => loss !== undefined).toSorted((a, b) => a.loss! - b.loss!);
   const lossToBeat = candidates[0]!.loss;
-  const { base, measured } =
+  const { base, measured: compared } =
     lossToBeat === undefined
-      ? { base: unmeasuredChoice(facts), measured: undefined }
+      ? { base: expected, measured: undefined }
       : (byLoss.find(({ loss }) => isClearlyBetter(loss!, lossToBeat)) ?? candidates[0]!);
+  const isUnmerged = isRounded && isQuantized(expected) && !isQuantized(base);
+  const measured = isUnmerged ? await measurer.saved(base) : compared;
 
   const before = needsBaseLoss(facts) || !isSameData ? await measurer.base() : undefined;
   const other = byLoss.find((each) => isQuantized(each.base));

@@ -20,13 +20,12 @@ import { checkpointStepOf, hasLocalIslands } from '../../run-folder/local-island
 import { readValidation } from '../../run-folder/metrics-file.ts';
 import { weightChecksums } from '../../run-folder/model-checks.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
-import { writeWithChecksums } from '../../run-folder/written-checksums.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
 import { withBestModel } from '../checkpoints/best-summary.ts';
 import { finalMetrics } from '../checkpoints/final-metrics.ts';
-import { savingTrained } from '../checkpoints/save-model.ts';
+import { ModelWriter } from '../checkpoints/model-writer.ts';
 import type { Findings } from '../faults/earlier-model.ts';
 import { measureSavedModel, withMeasuredLoss } from '../faults/measured-loss.ts';
 import { withTrained } from '../prepare/parameters.ts';
@@ -80,10 +79,11 @@ export async function conclude(
     return summary;
   }
   if (prepared.parameterCount >= SLOW_OUTPUT_PARAMETERS) say('saving the model and writing the report');
-  const choosing = chooseSavedModel({ prepared, folder }, server.state, kept, ending, say, signal);
+  const writer = new ModelWriter(folder, prepared, parameters, say);
+  const choosing = chooseSavedModel({ prepared, folder }, server.state, kept, ending, writer, say, signal);
   const mergedInto = choosing.then(({ base }) => base);
   // The host's other runs continue meanwhile.
-  const writing = mergedInto.then((base) => writeWithChecksums(savingTrained(folder, prepared, parameters, say, base)));
+  const writing = mergedInto.then((base) => writer.save(base));
   const written = writing.then(() => folder);
   const sampling = ending.status === 'finished' ? sampleBoth(prepared, parameters, say, written, mergedInto) : null;
   // A failure of the samples is reported below.

@@ -1,4 +1,10 @@
-import { mayUsePyTorch, pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
+import {
+  hasPyTorchGpu,
+  mayUsePyTorch,
+  pyTorchFor,
+  requireEngineFor,
+  withFullContext,
+} from '../../engine-choice/open-inference.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { weightBytes } from '../../ml/inference/generate.ts';
@@ -22,7 +28,7 @@ import type { SampleRequest, TrainedModel } from './sample-thread.ts';
 
 /** Share of the spare memory that the weights may take. The rest is for loading them, and for activations. */
 const WEIGHTS_SHARE = 2 / 3;
-/** A larger model would take gigabytes and minutes from the host's other runs. */
+/** On a CPU, a larger model would take gigabytes and minutes from the host's other runs. */
 const MAX_PARAMETERS = 2e9;
 /** Loading a smaller model blocks the host for less time than a thread needs to start. */
 const MIN_THREAD_PARAMETERS = 20e6;
@@ -31,7 +37,7 @@ const SAVING_BYTES = 2 ** 31;
 
 /**
  * Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text,
- * or is large.
+ * or is large and the host has no GPU.
  * @param saved the folder that holds the trained model. With enough memory, sampling starts before it is written.
  * @param mergedInto the base of the saved model
  * @throws HelioError HELIO-2003 if the model needs PyTorch and the host has none, or the host lacks the memory
@@ -46,7 +52,8 @@ export async function sampleBoth(
   const { tokenizer, job, answeredRecords: records = [] } = prepared;
   if (prepared.model === null || !isLanguage(prepared.model) || tokenizer === undefined) return null;
   if (!mayOverlap(prepared.model, prepared)) await saved;
-  if (prepared.parameterCount > MAX_PARAMETERS) {
+  const needsGpu = prepared.parameterCount > MAX_PARAMETERS;
+  if (needsGpu && !(await hasPyTorchGpu())) {
     say(
       `the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``,
       'operator-only',
@@ -64,7 +71,7 @@ export async function sampleBoth(
   // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
   const quantization = quantizationOf(job, prepared.parameterCount);
   if (pyTorch === undefined) requireSpareMemory(weightBytes(model, quantization) / WEIGHTS_SHARE, job.name);
-  const settings = { model, options, quantization, records, pyTorch };
+  const settings = { model, options, quantization, records, pyTorch, needsGpu };
   // PyTorch has a process of its own.
   const isLarge = pyTorch === undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS;
   const trained = async () => ({ parameters: after, mergedInto: await mergedInto });

@@ -10,6 +10,7 @@ import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Summary } from '../../report/summary.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
+import type { ModelWriter } from '../checkpoints/model-writer.ts';
 import { defaultBaseOf, ORIGINAL_BASE } from '../checkpoints/save-model.ts';
 import { HostValidation } from '../evaluation/host-validation.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -30,6 +31,7 @@ export async function chooseSavedModel(
   state: RunState,
   kept: KeptModel,
   { status }: Pick<Ending, 'status'>,
+  writer: ModelWriter,
   say: (sentence: string) => void,
   signal?: AbortSignal,
 ): Promise<SavedModelChoice> {
@@ -82,6 +84,12 @@ export async function chooseSavedModel(
     },
     {
       merge: async (base) => (mayMeasure ? host.measure(trained, base) : undefined),
+      adapter: async () => (mayMeasure ? host.measure(trained, 'unmerged') : undefined),
+      async saved(base) {
+        if (!mayMeasure || !(await host.isAble())) return undefined;
+        await writer.save(base);
+        return host.measure('saved', base);
+      },
       base: async () => (mayMeasure ? host.measure(undefined, ORIGINAL_BASE) : undefined),
     },
   ).finally(() => host.close());

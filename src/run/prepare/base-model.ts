@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { hashShards } from '../../config/base-checksum.ts';
 import { fetchModel, modelChain, openModel, requireSameBase, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { baseTokenizer } from '../../config/run-tokenizer.ts';
 import { type Preparation, type Reading, readingOf, type TextPreparation } from '../../data-loading/preparation.ts';
@@ -45,6 +46,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
   const opened = openModel(folder);
   try {
     const model = modelForContext(asStarted(matchingModel(job, opened.model), job, isNew), job.context);
+    await hashShards(modelChain(folder).at(-1)!);
     const baseSha256 = requireSameBase(job, dataFolder);
     const own = basePreparation(folder);
     const text = isNew ? await baseTokenizer(job, dataFolder, own) : { preparation: own, notices: [] };

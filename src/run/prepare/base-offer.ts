@@ -9,8 +9,10 @@ import { baseHashesFolder, localBaseOf, recordLocalBase } from '../../island/nod
 import type { TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type BaseOffer, type HubSource, isValidHubSource } from '../../protocol/base-offer.ts';
 import type { Payload } from '../../protocol/frame.ts';
-import { contentHash, HASH_PATTERN } from '../../protocol/hash.ts';
+import { contentHash, HASH_PATTERN, PIECE_BYTES } from '../../protocol/hash.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import type { Span } from '../../util/checksum-thread.ts';
+import { hashInThreads } from '../../util/file-hash.ts';
 import { bytesOf, writeFileAtomic } from '../../util/files.ts';
 import { readRebuildable } from '../../util/json-file.ts';
 import { VERSION } from '../../util/package.ts';
@@ -22,6 +24,7 @@ import type { PreparedRun } from './prepare-run.ts';
 
 /** A smaller base is hashed in a fraction of a second. */
 const MIN_STORED_BYTES = 2 ** 24;
+const PIECES_PER_CALL = 256;
 const SAMPLES = 64;
 const SAMPLE_BYTES = 4_096;
 
@@ -57,23 +60,61 @@ export async function offerBase(prepared: PreparedRun, frozen: BasePayload, sign
   const folder = placeOfModel(prepared.job.model.base!, prepared.dataFolder);
   const hub = orUndefined(() => hubSourceOf(prepared, folder, frozen));
   const local = prepared.job.model.published === undefined ? localBaseOf(frozenTensors(prepared)!) : undefined;
-  const hash = await hashOf(folder, frozen, signal);
+  const hash = await hashOf(folder, frozen, () =>
+    local === undefined ? hashInTurn(frozen, signal) : hashOfFiles(frozen, frozenTensors(prepared)!, signal),
+  );
   if (local !== undefined) recordLocalBase(stateFolder(process.env), hash, local);
   return { bytes: frozen.length, ...(hub && { hub }), hash };
 }
 
-async function hashOf(folder: string, frozen: Payload, signal: AbortSignal): Promise<string> {
+async function hashOf(folder: string, frozen: Payload, compute: () => Promise<string>): Promise<string> {
   const file = frozen.length < MIN_STORED_BYTES ? undefined : orUndefined(() => hashFileOf(folder, frozen));
   const stored = file === undefined ? undefined : readRebuildable(file, z.string().regex(HASH_PATTERN));
   if (stored !== undefined) return stored;
+  const hash = await compute();
+  // A read-only state folder only costs time at the next start.
+  if (file !== undefined) orUndefined(() => writeFileAtomic(file, JSON.stringify(hash)));
+  return hash;
+}
+
+function hashInTurn(frozen: Payload, signal: AbortSignal): Promise<string> {
   const subarray = (begin: number, end: number): Uint8Array => {
     signal.throwIfAborted();
     return frozen.subarray(begin, end);
   };
-  const hash = await contentHash({ length: frozen.length, subarray });
-  // A read-only state folder only costs time at the next start.
-  if (file !== undefined) orUndefined(() => writeFileAtomic(file, JSON.stringify(hash)));
-  return hash;
+  return contentHash({ length: frozen.length, subarray });
+}
+
+/** The content hash of tensors that are sent as their files have them, which all cores read at once. */
+async function hashOfFiles(
+  frozen: Payload,
+  tensors: ReadonlyMap<string, TensorSource>,
+  signal: AbortSignal,
+): Promise<string> {
+  const header = headerOf(frozen);
+  const headerBytes = 8 + Buffer.byteLength(header);
+  const pieces = Array.from({ length: Math.ceil(frozen.length / PIECE_BYTES) }, (): Span[] => []);
+  const add = (from: number, to: number, spanOf: (begin: number, end: number) => Span): void => {
+    for (let begin = from; begin < to; begin += PIECE_BYTES - (begin % PIECE_BYTES)) {
+      const piece = Math.floor(begin / PIECE_BYTES);
+      pieces[piece]!.push(spanOf(begin, Math.min(to, (piece + 1) * PIECE_BYTES)));
+    }
+  };
+  add(0, headerBytes, (begin, end) => frozen.subarray(begin, end));
+  for (const [name, offsets] of tensorsInOrder(header)) {
+    const [{ file, begin: first }, from] = [tensors.get(name)!.place!, headerBytes + offsets[0]];
+    add(from, headerBytes + offsets[1], (begin, end) => ({ file, begin: first + begin - from, length: end - begin }));
+  }
+  const digests = await hashInThreads(pieces, PIECES_PER_CALL, signal);
+  return createHash('sha256').update(digests.join(''), 'hex').digest('hex');
+}
+
+/** The name and the byte range of each tensor in a safetensors header. */
+function tensorsInOrder(header: string): readonly (readonly [string, readonly [number, number]])[] {
+  const { __metadata__: _, ...tensors } = JSON.parse(header) as Record<string, { data_offsets: [number, number] }>;
+  return Object.entries(tensors)
+    .map(([name, { data_offsets: offsets }]) => [name, offsets] as const)
+    .toSorted(([, a], [, b]) => a[0] - b[0]);
 }
 
 /** Named after the model's files and the header. Samples tell whether the open files are still those in the folder. */
@@ -101,11 +142,9 @@ function hubSourceOf({ job, base }: PreparedRun, folder: string, frozen: BasePay
   const model = hubNameOf(job.model.base!);
   if (model === undefined) return undefined;
   const header = headerOf(frozen);
-  const { __metadata__: _, ...tensors } = JSON.parse(header) as Record<string, { data_offsets: [number, number] }>;
-  const inOrder = Object.entries(tensors).toSorted(([, a], [, b]) => a.data_offsets[0] - b.data_offsets[0]);
   const files: string[] = [];
   const ranges: HubSource['ranges'] = [];
-  for (const [name, { data_offsets: offsets }] of inOrder) {
+  for (const [name, offsets] of tensorsInOrder(header)) {
     const { place } = (frozen.tensors ?? base!.sources).get(name)!;
     if (place === undefined || path.resolve(path.dirname(place.file)) !== path.resolve(folder)) return undefined;
     if (!files.includes(place.file)) files.push(place.file);

@@ -371,8 +371,7 @@ class Learner:
         device = self._device
         if device.type == "cpu":
             require_host_memory(self._workload.resident_bytes(self.plan), self._job)
-            if self.plan.recompute or self.plan.sharded:
-                # Memory matters more than speed here, and heap fragmentation would undo the saving.
+            if self.plan.sharded:
                 _platform.return_freed_memory()
         with self._explaining_memory():
             if self._sharded is None:
@@ -395,6 +394,9 @@ class Learner:
             if (smaller := smaller_base(self.plan, self._workload, self._formats)) is None:
                 raise self._out_of_memory()
             self.plan = smaller
+        if device.type == "cpu" and self.plan.recompute:
+            # Heap fragmentation would undo the saving. This follows the load, which it would slow.
+            _platform.return_freed_memory()
 
     def _holds_base(self, plan: Plan) -> bool:
         """Load the frozen matrices as `plan` holds them, if they are not yet. False if they do not fit."""

@@ -1,7 +1,7 @@
 """The requests of `src/ml/pytorch/pytorch-inference.ts`: log-likelihoods, decoding and predictions.
 
-Node tokenizes, samples and reads the model's files. This process opens none of them: it copies the layers
-that it streams into an unnamed file.
+Node tokenizes and samples. It names the file of the weights, or else computes their bytes on request; streamed
+layers are then copied into an unnamed file.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import torch
-import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 
 from heliotrope.builtin import devices
+from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import LanguageModel
@@ -33,7 +33,6 @@ from heliotrope.errors import HelioError, explain_os_error
 # The weights' share of the free memory. The rest holds activations and the KV cache.
 _WEIGHT_SHARE = 0.75
 _BITS = {"int8": 8, "nf4": 4}
-_LOGITS_AT_ONCE = 2**25
 # For a `KvCache`: the tokens per forward pass, and the free positions after a prompt.
 _PREFILL_TOKENS, _SPARE_POSITIONS = 512, 1024
 # The bits of a token id. The sign bit marks a token that is not a target.
@@ -124,15 +123,17 @@ class InferenceEngine:
             placement["streamedLayers"] = self._holding.streamed_layers
         return {"placement": placement}, b""
 
-    def _on_load(self, _request: Header, _payload: bytearray) -> None:
-        allocate(self._model, self._device, RemoteFile(self._channel))
+    def _on_load(self, request: Header, _payload: bytearray) -> None:
+        def base() -> Path | RemoteFile:
+            return Path(request["path"]) if "path" in request else RemoteFile(self._channel)
+
+        allocate(self._model, self._device, base())
         if self._holding.streamed_layers and self._folder is not None:
             try:
                 self._folder.mkdir(parents=True, exist_ok=True)
             except OSError as error:
                 raise explain_os_error(error, f"create {self._folder}") from error
-        base = RemoteFile(self._channel)
-        load_matrices([self._model], self._device, base, self._holding, lambda _: None, self._folder)
+        load_matrices([self._model], self._device, base(), self._holding, lambda _: None, self._folder)
 
     def _on_write(self, request: Header, payload: bytearray) -> None:
         parameters = dict(self._model.named_parameters())
@@ -152,15 +153,12 @@ class InferenceEngine:
         tokens = torch.frombuffer(payload, dtype=torch.int32).view(request["rows"], -1)
         is_target = tokens[:, 1:] >= 0
         ids, selected = (tokens & _ID_BITS).long().to(self._device), is_target.to(self._device)
-        hidden, targets = self._model.hidden(ids[:, :-1])[selected], ids[:, 1:][selected]
-        head = self._model.head
-        step = max(1, _LOGITS_AT_ONCE // head.rows)
-        losses = [
-            F.cross_entropy(head.logits(hidden[at : at + step]), targets[at : at + step], reduction="none")
-            for at in range(0, len(targets), step)
-        ]
+        with torch.autocast(self._device.type, torch.bfloat16, enabled=self._is_half):
+            hidden = self._model.hidden(ids[:, :-1])[selected]
+        dtype = torch.bfloat16 if self._is_half else torch.float32
+        losses, _ = chunked_cross_entropy(hidden, self._model.head, ids[:, 1:][selected], dtype=dtype)
         log_probs = torch.zeros(is_target.shape, dtype=torch.float64)
-        log_probs[is_target] = -torch.cat(losses).cpu().double()
+        log_probs[is_target] = -losses.cpu().double()
         return {}, log_probs.sum(1).numpy().tobytes()
 
     def _on_next(self, request: Header, _payload: bytearray) -> Reply:

@@ -29,11 +29,7 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
         request, payload = channel.receive(on_pause=engine.free_cache if engine else lambda: None)
         try:
             if request["op"] == "check":
-                _check(request)
-                channel.send({"isReply": True}, b"")
-                continue
-            if request["op"] == "download_format":
-                channel.send({"isReply": True, "quantization": _download_format(request)}, b"")
+                channel.send({"isReply": True, "quantization": _check(request)}, b"")
                 continue
             if request["op"] == "describe":
                 channel.send({"isReply": True, "description": _describe(request)}, b"")
@@ -84,11 +80,16 @@ def _importing() -> Iterator[None]:
 
 
 @_importing()
-def _check(request: Header) -> None:
+def _check(request: Header) -> Header | None:
+    """Returns the format of the base. With `ranks`, also checks that they can train the job."""
     from heliotrope.builtin.devices import select_device
+    from heliotrope.builtin.download_format import download_format
     from heliotrope.builtin.preflight import check_job
 
-    check_job(request["job"], select_device(request["device"]), ranks=request.get("ranks", 1))
+    device = select_device(request["device"])
+    if "ranks" in request:
+        check_job(request["job"], device, ranks=request["ranks"])
+    return download_format(request["job"], device)
 
 
 @_importing()
@@ -96,14 +97,6 @@ def _describe(request: Header) -> Header:
     from heliotrope.engine.describe_classifier import describe
 
     return describe(request)
-
-
-@_importing()
-def _download_format(request: Header) -> Header | None:
-    from heliotrope.builtin.devices import select_device
-    from heliotrope.builtin.download_format import download_format
-
-    return download_format(request["job"], select_device(request["device"]))
 
 
 @_importing()

@@ -30,7 +30,8 @@ export async function fetchBase(bases: BaseFiles, offer: BaseOffer, options: Fet
   const { fromHub, isPaused, onBytes, log, signal } = options;
   // The transfer itself reports a size above the limit.
   if (offer.bytes > MAX_BASE_BYTES) return;
-  const onDisk = options.quantization === undefined ? options.fromDisk?.(offer) : undefined;
+  // The engine quantizes it while it loads, which is faster than writing a quantized copy.
+  const onDisk = options.fromDisk?.(offer);
   if (onDisk !== undefined) return bases.useLocal(offer, onDisk);
   const file = await bases.expect(offer, signal, options.quantization);
   if (file === undefined) return;

@@ -32,7 +32,7 @@ export function* savingExternal(
   const saved = sorted([...kept, ...(described === undefined ? exchanged : savedFrom(described, exchanged))]);
   const isAdapter = described?.format === 'peft';
   if (isAdapter) writeSafetensors(path.join(folder, 'adapter_model.safetensors'), saved);
-  yield* writingShards(folder, isAdapter ? sorted([...exchanged]) : saved, SHARD_BYTES);
+  yield* writingShards(folder, isAdapter ? sorted([...exchanged]) : saved, { bytes: SHARD_BYTES });
   for (const [name, bytes] of beside ?? [])
     writeFileAtomic(path.join(folder, name), name === 'config.json' ? inFloat32(bytes) : bytes);
 }

@@ -5,7 +5,7 @@ import { BaseFiles, MIN_SHARED_BYTES } from '../../../island/node/storage/base-f
 import { type FetchBaseOptions, fetchBase } from '../../../island/node/storage/fetch-base.ts';
 import { DataRequests } from '../../../island/node/transport/data-requests.ts';
 import type { Route } from '../../../island/transport/route-search.ts';
-import { downloadFormatOf } from '../../../ml/pytorch/download-format.ts';
+import { downloadFormatOf } from '../../../ml/pytorch/check-job.ts';
 import type { PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { BaseOffer } from '../../../protocol/base-offer.ts';

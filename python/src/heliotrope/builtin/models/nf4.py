@@ -47,7 +47,8 @@ def _has_kernels(device: torch.device) -> bool:
 
 def quantize_nf4(rows: Tensor) -> tuple[Tensor, Tensor]:
     """Packed values [rows, columns / 2] and scales [rows, blocks]. Rows are padded to whole blocks."""
-    padded = F.pad(rows.float(), (0, -rows.shape[1] % NF4_BLOCK)).contiguous()
+    padding = -rows.shape[1] % NF4_BLOCK
+    padded = (F.pad(rows, (0, padding)) if padding else rows).float().contiguous()
     if padded.is_cpu or not _has_kernels(padded.device):
         packed, scales = _quantize_on_cpu(padded.cpu())
         return packed.to(rows.device), scales.to(rows.device)

@@ -14,6 +14,7 @@ import tempfile
 import weakref
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -40,6 +41,7 @@ from heliotrope.builtin.models.streamed import (
 from heliotrope.errors import HelioError, explain_os_error
 
 _PIECE_WEIGHTS = 2**20
+_LOAD_THREADS = 4
 # Disk space that quantized layers leave for checkpoints and other programs.
 _DISK_RESERVE_BYTES = 2 * 10**9
 _HEAD = "lm_head.weight"
@@ -221,15 +223,27 @@ def load_matrices(
             if path is not None:
                 # The base stays open for as long as a matrix reads from it.
                 weakref.finalize(file.tensors, files.pop_all().close)
-        for source in sources:
-            if isinstance(matrices[source], _Unloaded):
-                matrices[source] = _resident(file, source, device, holding.bits)
+        resident = [source for source in sources if isinstance(matrices[source], _Unloaded)]
+        read = partial(_resident, file, device=device, bits=holding.bits)
+        matrices |= zip(resident, _in_threads(read, resident, device), strict=True)
     for parent, key, source in places:
         _put(parent, key, source, matrices[source])
     for module in models[0].modules():
         parts = [getattr(module, name).frozen for name in getattr(module, "joined_layers", ())]
         if parts and None not in parts:
             join(parts)
+
+
+def _in_threads(
+    read: Callable[[_Source], FrozenMatrix], sources: Sequence[_Source], device: torch.device
+) -> list[FrozenMatrix]:
+    """One thread reads while another copies to the GPU. On a CPU, each operator has all cores already."""
+    if _LOAD_THREADS == 1 or device.type not in ("cuda", "xpu"):
+        return list(map(read, sources))
+    # A new thread's device is GPU 0, on which it would create a context.
+    select = partial(torch.get_device_module(device).set_device, device)
+    with ThreadPoolExecutor(_LOAD_THREADS, "base-loader", select) as pool:
+        return list(pool.map(read, sources))
 
 
 @contextmanager

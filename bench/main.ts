@@ -14,6 +14,7 @@ import { engine } from './engine/index.ts';
 import { federated } from './federated/index.ts';
 import { flagship } from './flagship/index.ts';
 import { gap } from './gap/index.ts';
+import { gpu } from './gpu/index.ts';
 import { gpuTrace } from './gpu-trace/index.ts';
 import { island } from './island/index.ts';
 import { large } from './large/index.ts';
@@ -63,6 +64,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   federated,
   flagship,
   gap: () => gap({ ...options, set: values.set, baselines: values.baselines, oneSeed: values['one-seed'] }),
+  gpu,
   'gpu-trace': gpuTrace,
   island,
   large,
@@ -89,7 +91,7 @@ Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a table for tables,
                  a task or a half (tuning, held-out) for gap, and otherwise a section. An unknown section lists them.
   --profile      engine: print the time per operator.
-  --data FOLDER  energy: use the real traces in this folder.
+  --data FOLDER  energy: use the real traces in this folder. gpu: use its base/ and chats.jsonl, or write them there.
   --row PATTERN  quality: run only the rows whose name matches. race, classifiers: the same for the trials of --only tuning.
   --repeats N    race: timed runs of each side (default: 3). SECTION=N sets those of one section; may be repeated.
   --seed N       community: the seed of the jobs and faults.

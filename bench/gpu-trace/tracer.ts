@@ -44,19 +44,22 @@ export interface Trace {
 }
 
 const PYTHON_FOLDER = path.resolve(import.meta.dirname, '../../python');
-export const IN_PYTHON_FOLDER = {
+
+/** Options for a Python process that imports the helpers of python/tests, and the package from `source`. */
+export const withTestHelpers = (source: string = path.join(PYTHON_FOLDER, 'src')) => ({
   cwd: PYTHON_FOLDER,
-  env: { ...process.env, PYTHONPATH: path.join(PYTHON_FOLDER, 'src'), TRANSFORMERS_VERBOSITY: 'error' },
-};
+  env: { ...process.env, PYTHONPATH: [source, PYTHON_FOLDER].join(path.delimiter), TRANSFORMERS_VERBOSITY: 'error' },
+});
 
 /** A Python process that traces the real learner on a fake GPU, one case at a time. */
 export class Tracer {
   readonly #process;
   readonly #lines: AsyncIterator<string>;
 
-  constructor(python: string) {
+  /** @param source the folder that holds the `heliotrope` package. Default: this checkout's. */
+  constructor(python: string, source?: string) {
     this.#process = spawn(python, ['-m', 'tests.gpu_trace'], {
-      ...IN_PYTHON_FOLDER,
+      ...withTestHelpers(source),
       stdio: ['pipe', 'pipe', 'inherit'],
     });
     // `trace` reports a process that has ended.

@@ -12,7 +12,7 @@ export const WORKSPACE: string = path.join(ROOT, '.heliotrope/race');
 /** The Hugging Face cache that every machine of the race reads. */
 export const HUB_CACHE: string = path.join(WORKSPACE, 'hub');
 /** Everything that decides what the installed command computes. */
-const PRODUCT_PATHS = ['bin', 'src', 'web', 'scripts/build', 'package.json', 'package-lock.json'];
+const PRODUCT_PATHS = ['bin', 'src', 'python/src', 'web', 'scripts/build', 'package.json', 'package-lock.json'];
 
 /** Computes a result in an empty folder, unless it has finished before with these inputs on this CPU. */
 export const kept = <T extends object>(
@@ -57,8 +57,10 @@ async function installed(version: string, url?: string): Promise<Product> {
 export const installCheckout = (version: string): Promise<Product> => installed(version);
 
 /** Installs a release from the git history in the same way, so that it too runs its build and not its sources. */
-export function installRelease(version: string): Promise<Product> {
-  const { commit } = RELEASES.find((release) => release.version === version)!;
+export function installRelease(
+  version: string,
+  commit: string = RELEASES.find((release) => release.version === version)!.commit,
+): Promise<Product> {
   return installed(version, `git+${pathToFileURL(ROOT)}#${git('rev-parse', commit)}`);
 }
 

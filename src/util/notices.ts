@@ -7,6 +7,7 @@
 const WARNING_CODES = [
   'engine-fallback',
   'precision-fallback',
+  'eight-bit-products',
   'base-not-quantized',
   'damaged-checkpoint',
   'privacy-budget',

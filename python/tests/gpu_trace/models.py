@@ -42,7 +42,6 @@ _GEMMA = {"sliding_window": 1024, "tie_word_embeddings": True}
 _GPT_OSS = {"num_local_experts": 32, "num_experts_per_tok": 4, "sliding_window": 128}
 _QWEN_MOE = {"num_experts": 128, "num_experts_per_tok": 8, "moe_intermediate_size": 768}
 MODELS = {
-    "tiny": Shape("qwen3", 0.2e6, 1024, 64, 2, 4, 2, 16, 128),
     "qwen3-0.6b": Shape("qwen3", 0.6e9, 151_936, 1024, 28, 16, 8, 128, 3072, {"tie_word_embeddings": True}),
     "gemma-3-4b": Shape("gemma3_text", 3.9e9, 262_208, 2560, 34, 8, 4, 256, 10_240, _GEMMA),
     "qwen3-8b": Shape("qwen3", 8.2e9, 151_936, 4096, 36, 32, 8, 128, 12_288),

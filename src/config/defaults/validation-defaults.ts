@@ -47,7 +47,9 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
       ? []
       : [
           because('records stay whole, unless they are long texts', 'data', { packing: fitted.packing }),
-          because('enough for a steady loss, unless validating that would take over 5 % of the run', 'data', { heldOut: fitted.heldOut }),
+          because('enough for a steady loss, unless validating that would take over 5 % of the run', 'data', {
+            heldOut: fitted.heldOut,
+          }),
           !fitted.packing && because('fits the records, apart from rare long ones', '', { context }),
           !fitted.packing &&
             because('the held-out records, with their padding', 'evaluation', { tokens: fitted.validationTokens }),

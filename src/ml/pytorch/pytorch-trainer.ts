@@ -1,5 +1,6 @@
 import type { Batch } from '../../data/batches.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { Say } from '../../util/notices.ts';
 import { parametersOf } from '../models/model.ts';
 import { elementsOf, type ParameterArrays, trainable } from '../tensor/parameters.ts';
 import { LazyArrays, type TensorSource } from '../tensor/tensor-source.ts';
@@ -36,7 +37,7 @@ export interface PyTorchTrainerOptions
   /** Computes in float32 on the base of `model.quantization`. On a CPU, a large base is read layer by layer. */
   readonly verifies?: boolean | undefined;
   /** Receives what Python decides by itself, such as a smaller micro-batch after running out of memory. */
-  readonly say?: ((sentence: string) => void) | undefined;
+  readonly say?: Say | undefined;
   /** Polled while the model loads. If true, Python is ended, and `create` throws `StepInterrupted`. */
   readonly mustYield?: (() => boolean) | undefined;
 }
@@ -68,6 +69,8 @@ export class PyTorchTrainer implements TrainingEngine {
   readonly #global = new Map<string, TensorSource>();
   /** Parameters whose local value may differ from the global one. */
   readonly #moved = new Set<string>();
+  /** Undefined once the user knows of 8-bit products. */
+  #sayProducts: Say | undefined;
   #step = 0;
   #scheduleLead = 0;
   #rateFactor = 1;
@@ -81,6 +84,7 @@ export class PyTorchTrainer implements TrainingEngine {
     this.#channel = channel;
     this.#recording = options.recording;
     this.#privacy = options.privacy;
+    this.#sayProducts = options.say;
     this.queuesSteps = options.privacy === undefined;
     this.#seed = options.seed ?? 0;
     ({ parameters: this.#parameters, moments: this.#moments } = stateShapesOf(options));
@@ -164,6 +168,7 @@ export class PyTorchTrainer implements TrainingEngine {
         this.#step--;
         throw new StepInterrupted();
       }
+      if (typeof header.products === 'string') this.#announce(header.products);
       // These numbers may be NaN or infinite, which JSON cannot hold.
       const [loss, gradNorm] = new Float64Array(payload.buffer, 0, 2);
       const skipped = header.skipped === true;
@@ -177,6 +182,14 @@ export class PyTorchTrainer implements TrainingEngine {
     // Python answers steps in order.
     this.#tail = result.catch(() => {});
     return result;
+  }
+
+  #announce(products: string): void {
+    this.#sayProducts?.(
+      `training multiplies by the frozen base in ${products}, which is faster on this GPU; inner.precision: bfloat16 keeps 16 bits`,
+      'eight-bit-products',
+    );
+    this.#sayProducts = undefined;
   }
 
   /** Python clips each example's gradient, and the noise is added here. As in `Trainer`, the loss is not reported. */

@@ -117,7 +117,7 @@ class Engine:
         self._finish_update()
         numbers = struct.pack("dd", result.loss, result.grad_norm)
         if recorder is None:
-            return {"skipped": result.skipped}, numbers
+            return {"skipped": result.skipped, "products": self._learner.plan.products}, numbers
         record, samples = recorder.finish(self._learner.plan)
         return {"skipped": result.skipped, "record": record}, numbers + samples
 

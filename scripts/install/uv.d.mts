@@ -1,0 +1,1 @@
+export const installWithUv: (python: string, args: readonly string[]) => boolean;

@@ -26,7 +26,7 @@ const FOR_REAL_SUITE = {
   ollama: 'Ollama for the Modelfile test',
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
-  kernels: 'Liger Kernel and flash-linear-attention for the kernel tests',
+  kernels: 'flash-linear-attention for the kernel tests',
   'oldest-python': 'The oldest supported Python, for torchtitan and the released islands',
   torchtitan: 'torchtitan for the cluster loop tests',
   deepspeed: 'DeepSpeed for the cluster loop tests',

@@ -15,6 +15,7 @@ import { openSafetensors, writeSafetensors } from '../../src/ml/tensor/safetenso
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
 import { encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
+import { contentHash } from '../../src/protocol/hash.ts';
 import { offerBases } from '../../src/run/prepare/base-offer.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { writeTinyBase } from '../ml/models/tiny-base.ts';
@@ -56,11 +57,14 @@ it.each([
   const source = JSON.stringify({ model: { base, lora: { rank: 2 } }, data: 'a.txt', context: 8, stop: { steps: 2 } });
   const { offered } = offerBases(await prepareRun(resolveRunFile(source, 'run.yaml', folder), folder), signal);
   const [offer, file] = [await offered!.offer, path.join(base, name)];
+  expect(offer.hash).toBe(await contentHash(offered!.payload));
 
   const cache = new BaseCache(path.join(state, 'bases'));
   const bases = new BaseFiles(cache);
   const fromDisk = () => openLocalBase(state, offer);
-  await fetchBase(bases, offer, { fromDisk, fromHub: () => undefined, isPaused: () => false, log() {}, signal });
+  // A quantized copy would take longer to write than the engine needs to quantize.
+  const options = { quantization: { format: 'nf4', tensors: {} } as const, isPaused: () => false, log() {}, signal };
+  await fetchBase(bases, offer, { fromDisk, fromHub: () => undefined, ...options });
   const packed = await withCacheTag({ content: { kind: 'base' }, payload: offered!.payload, hash: offer.hash });
   const frames = [...encodeFrames(packed, resumeOffset(bases.tags(), packed).from)];
   expect(frames.map(({ piece }) => piece.length)).toEqual([0]);

@@ -7,7 +7,7 @@ import { PYTHON } from '../pytorch/python.ts';
 const kernels = findKernels();
 
 it.skipIf(PYTHON === undefined || kernels === undefined)(
-  "Liger Kernel and flash-linear-attention pass their self-tests in Triton's interpreter",
+  "flash-linear-attention passes its self-test in Triton's interpreter",
   () => {
     const { status, stdout } = spawnSync(PYTHON!, ['-m', 'pytest', 'tests/kernels/interpreted.py'], {
       cwd: path.resolve(import.meta.dirname, '../../python'),

@@ -144,8 +144,9 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
 
   it('installs a GPU build without the optional kernels if they fail, and adds them later', async () => {
     const { server, environment, start, installedVersion } = await setUp({ HELIOTROPE_TORCH_INDEX: '' });
-    const kernels = (): string[] => globSync(`${pytorchFolder(environment)}/env-*/lib/*/site-packages/liger_kernel`);
-    server.intercept = (request, response) => request.url!.includes('liger') && Boolean(response.writeHead(404).end());
+    const kernels = (): string[] => globSync(`${pytorchFolder(environment)}/env-*/lib/*/site-packages/fla`);
+    server.intercept = (request, response) =>
+      request.url!.includes('fla-core') && Boolean(response.writeHead(404).end());
     const said: string[] = [];
     await installWithConsent([CUDA], { environment, say: (each) => said.push(each), confirm: async () => true });
     expect(said.join('\n')).toMatch(/Could not install the optional GPU kernels.*Training works without them/);

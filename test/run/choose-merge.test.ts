@@ -17,10 +17,10 @@ async function choose(
   more: Partial<MergeFacts> = {},
 ) {
   const passes: string[] = [];
-  const measure = async (what: Format | 'base') => {
+  const measure = async (what: Format | 'base', how = '') => {
     const loss = onHost[what];
     if (loss === undefined) return undefined;
-    passes.push(what);
+    passes.push(how + what);
     return { loss, tokens: 100 };
   };
   const facts: MergeFacts = {
@@ -28,7 +28,12 @@ async function choose(
     ...{ unvalidatedBase: { format: 'none' }, mayDequantize: true, isRounded: false, isRequested: false },
     ...more,
   };
-  const choice = await chooseMerge(facts, { merge: ({ format }) => measure(format), base: () => measure('base') });
+  const choice = await chooseMerge(facts, {
+    merge: ({ format }) => measure(format),
+    adapter: () => measure('none', 'beside '),
+    saved: ({ format }) => measure(format, 'saved '),
+    base: () => measure('base'),
+  });
   return { ...choice, format: choice.base.format, passes };
 }
 
@@ -38,7 +43,10 @@ const NO_DIFFERENCES = { before: undefined, after: undefined };
 it('measures nothing if the base was not quantized, unless the merge is rounded', async () => {
   const host = { none: 2.1, base: 3 };
   expect(await choose(on('none'), host)).toMatchObject({ passes: [], merge: undefined, differences: NO_DIFFERENCES });
-  expect(await choose(on('none'), host, { isRounded: true })).toMatchObject({ passes: ['none'], after: { loss: 2.1 } });
+  expect(await choose(on('none'), host, { isRounded: true })).toMatchObject({
+    passes: ['saved none'],
+    after: { loss: 2.1 },
+  });
   expect((await choose(on('none'), {}, { isRounded: true })).differences.after).toMatch(/rounded to 16 bits/);
 });
 
@@ -67,6 +75,19 @@ it('after NF4 training, measures the better merge and the unquantized base', asy
     passes: ['none', 'base'],
   });
 });
+
+it.each([
+  [2.2, 'nf4', ['beside none', 'saved nf4', 'base']],
+  [1.9, 'none', ['beside none', 'saved none', 'base']],
+])(
+  'a large model is merged once, and its saved files give the loss (original base: %d)',
+  async (none, format, passes) => {
+    expect(await choose(on('nf4'), { none, nf4: 2.001, base: 2.8 }, { isRounded: true })).toMatchObject({
+      ...{ format, passes },
+      after: { loss: Math.min(none, 2.001) },
+    });
+  },
+);
 
 it('a gain that is a large share of a tiny loss does not replace the original base', async () => {
   const validations = [validation(0, 3, 'rotated-int8'), validation(10, 0.0001, 'rotated-int8')];

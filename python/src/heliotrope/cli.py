@@ -83,7 +83,7 @@ def _parser() -> argparse.ArgumentParser:
     join.add_argument(
         "--compile",
         action=argparse.BooleanOptionalAction,
-        help="use torch.compile, which needs a warm-up (default: for long runs of large models on a GPU)",
+        help="use torch.compile, which needs a warm-up (default: on a GPU, if the run repays it)",
     )
     join.add_argument(
         "--exact", action="store_true", help="use the run's precision and never quantize the base model"

@@ -66,7 +66,7 @@ export const PACKAGES: readonly string[] = [
  * Optional Triton kernels (python/src/heliotrope/builtin/kernels), with all that they import besides `PACKAGES`. They
  * are installed without their declared dependencies, because the ROCm and XPU builds name Triton differently.
  */
-export const KERNEL_PACKAGES: readonly string[] = ['einops==0.8.2', 'fla-core==0.6.2', 'liger-kernel==0.8.7'];
+export const KERNEL_PACKAGES: readonly string[] = ['einops==0.8.2', 'fla-core==0.6.2'];
 
 /** Only the GPU builds for Linux include Triton. */
 export const kernelPackagesFor = (device: string, platform: NodeJS.Platform = process.platform): readonly string[] =>

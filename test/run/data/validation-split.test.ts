@@ -31,6 +31,8 @@ const folder = folderWith(mkdtempSync(path.join(tmpdir(), 'heliotrope-split-')),
   'once.jsonl': days(40),
   'again.jsonl': days(40).repeat(4),
   'long.jsonl': days(2_000, 0, 200),
+  'hundreds.jsonl': days(500),
+  'dozens.jsonl': days(125),
   'pair/train.jsonl': days(80),
   'pair/test.jsonl': days(15, 200),
   'held/valid.jsonl': days(12, 100),
@@ -70,7 +72,10 @@ describe('a validation file', () => {
 
 describe('the validation split', () => {
   it('keeps the copies of a record on one side, across files, and refuses islands that would not', async () => {
-    const { job, preparation, tokenizer, notices } = await prepare({ paths: ['once.jsonl', 'again.jsonl'] });
+    const { job, preparation, tokenizer, notices } = await prepare({
+      paths: ['once.jsonl', 'again.jsonl'],
+      validationFraction: 0.1,
+    });
     const options = runReadOptions(preparation as TextPreparation, tokenizer);
     const { training, validation } = await openJobCorpus(job, trustedFiles(job, folder), options);
     const [trained, held] = [training, validation].map((part) => Array.from(part.documents(), ({ prompt }) => prompt));
@@ -83,6 +88,14 @@ describe('the validation split', () => {
   it('holds out 128 long records of 2,000, and validates on all of them', async () => {
     const { job, records } = await prepare('long.jsonl');
     expect([records!.count, records!.heldOutCount, job.evaluation.tokens / job.context]).toEqual([1_872, 128, 128]);
+  });
+
+  it.each([
+    ['hundreds.jsonl', 35],
+    ['dozens.jsonl', 10],
+    ['once.jsonl', 4],
+  ])('holds out 7 percent of a smaller data set, but ten records up to a tenth (%s)', async (file, count) => {
+    expect((await prepare(file)).records!.heldOutCount).toBe(count);
   });
 
   it('refuses settings that need a validation loss without one', async () => {

@@ -13,6 +13,9 @@ export function findPyTorch(): string | undefined {
   );
 }
 
+export const hasGpu = (python: string): boolean =>
+  spawnSync(python, ['-c', 'import torch; assert torch.accelerator.is_available()'], { stdio: 'ignore' }).status === 0;
+
 /** Whether `torch.compile` works; it needs a C++ compiler. */
 export function compiles(python: string): boolean {
   const probe = 'import torch; print(torch.compile(lambda x: (x * 2).sin().sum())(torch.ones(64)).item())';

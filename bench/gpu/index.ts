@@ -8,6 +8,7 @@ import path from 'node:path';
 import { installPyTorch, PYTHON } from '../../scripts/install/pytorch.mjs';
 import { installWithUv } from '../../scripts/install/uv.mjs';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+import { hasGpu } from '../common/pytorch.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { downloadBase, installCheckout, installRelease, kept, productVersion, WORKSPACE } from '../race/workspace.ts';
 import { cpu, gradient, graphs, operators, products, SMALL_BASE, startAndEnd } from './any-machine.ts';
@@ -16,7 +17,6 @@ import { runScript, type Setup } from './setup.ts';
 
 /** Unsloth limits the versions of PyTorch and TRL, so each peer has its own environment. */
 const PEERS = { trl: ['trl', 'peft', 'bitsandbytes', 'liger-kernel'], unsloth: ['unsloth'] } as const;
-const HAS_CUDA = 'import torch; print(torch.cuda.is_available())';
 
 async function peerPython(peer: keyof typeof PEERS): Promise<string> {
   const { python } = await kept(`peer-${peer}`, PEERS[peer], (folder) => {
@@ -54,8 +54,7 @@ export async function gpu(options: BenchOptions): Promise<boolean> {
     'small-cards': smallCards,
     pretraining,
   });
-  if (execFileSync(PYTHON, ['-c', HAS_CUDA], { encoding: 'utf8' }).includes('True'))
-    return runSections('gpu', [...anywhere, ...onGpu], options);
-  console.error(`PyTorch has no NVIDIA GPU, so these are not measured: ${onGpu.map(({ id }) => id).join(', ')}.`);
+  if (hasGpu(PYTHON)) return runSections('gpu', [...anywhere, ...onGpu], options);
+  console.error(`PyTorch has no GPU, so these are not measured: ${onGpu.map(({ id }) => id).join(', ')}.`);
   return runSections('gpu', anywhere, options);
 }

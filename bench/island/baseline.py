@@ -13,9 +13,7 @@ import transformers
 
 settings = json.loads(sys.argv[1])
 inner, lora, precision = settings["inner"], settings.get("lora"), settings["precision"]
-device = torch.accelerator.current_accelerator() if settings["onGpu"] else torch.device("cpu")
 torch.set_num_threads(settings["threads"])
-torch.set_float32_matmul_precision("high" if precision == "tf32" else "highest")
 torch.manual_seed(1)
 transformers.logging.set_verbosity_error()
 transformers.logging.disable_progress_bar()
@@ -26,34 +24,30 @@ model = transformers.AutoModelForCausalLM.from_pretrained(settings["base"], dtyp
 if lora is not None:
     targets = lora.get("targets", "all-linear")
     model = peft.get_peft_model(model, peft.LoraConfig(r=lora["rank"], lora_alpha=lora["alpha"], target_modules=targets))
-model.to(device).train()
+model.train()
 trained = [p for p in model.parameters() if p.requires_grad]
 if inner["optimizer"] == "muon":
     optimizer = torch.optim.Muon(trained, lr=inner["rate"], momentum=inner["muonMomentum"], ns_steps=3)
 else:
     optimizer = torch.optim.AdamW(trained, lr=inner["rate"], betas=tuple(inner["betas"]), fused=True)
-half = {"bfloat16": torch.bfloat16, "float16": torch.float16}.get(precision)
-scaler = torch.amp.GradScaler(device.type, enabled=precision == "float16")
 
 with open(settings["text"], encoding="utf-8") as file:
     tokens = torch.tensor(transformers.AutoTokenizer.from_pretrained(settings["base"])(file.read()).input_ids)
 batch, context = settings["batch"], settings["context"]
-sequences = tokens[: len(tokens) // context * context].view(-1, context).to(device)
+sequences = tokens[: len(tokens) // context * context].view(-1, context)
 
 
 def train(steps: int) -> None:
     start = time.perf_counter()
     for _ in range(steps):
-        ids = sequences[torch.randint(len(sequences), (batch,), device=device)]
-        with torch.autocast(device.type, dtype=half, enabled=half is not None):
+        ids = sequences[torch.randint(len(sequences), (batch,))]
+        with torch.autocast("cpu", torch.bfloat16, enabled=precision == "bfloat16"):
             loss = model(input_ids=ids, labels=ids, use_cache=False).loss
-        scaler.scale(loss).backward()
-        scaler.unscale_(optimizer)
+        loss.backward()
         torch.nn.utils.clip_grad_norm_(trained, inner["clipNorm"])
-        scaler.step(optimizer)
-        scaler.update()
+        optimizer.step()
         optimizer.zero_grad()
-    if not loss.isfinite().item():  # Also waits for the device.
+    if not loss.isfinite():
         sys.exit("The baseline's loss is not finite.")
     result = {
         "tokensPerS": steps * batch * context / (time.perf_counter() - start),

@@ -1,4 +1,4 @@
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
@@ -10,8 +10,7 @@ export interface Settings extends Pick<Job, 'batch' | 'context' | 'inner'> {
   readonly base: string;
   readonly lora: Job['model']['lora'];
   readonly text: string;
-  readonly onGpu: boolean;
-  /** As in an island's engine report. */
+  /** `float32` or `bfloat16`. */
   readonly precision: string;
   readonly threads: number;
   /** Timed rounds, which follow one round of warm-up. */
@@ -19,17 +18,10 @@ export interface Settings extends Pick<Job, 'batch' | 'context' | 'inner'> {
   readonly steps: number;
 }
 
-interface Round extends Omit<Measurement, 'power'> {
+interface Round extends Omit<Measurement, 'powerW'> {
   /** The number of trainable parameters. */
   readonly trained: number;
   readonly versions: string;
-}
-
-/** Whether this Python's PyTorch has a GPU; undefined if it lacks a library that the baseline needs. */
-export function hasGpu(python: string): boolean | undefined {
-  const probe = 'import peft, torch, transformers; print(torch.accelerator.is_available())';
-  const { status, stdout } = spawnSync(python, ['-c', probe], { encoding: 'utf8' });
-  return status === 0 ? stdout.includes('True') : undefined;
 }
 
 /** Runs baseline.py. */
@@ -40,14 +32,14 @@ export async function runBaseline(python: string, settings: Settings): Promise<M
   const closed = once(child, 'close');
   const sampler = new PowerSampler();
   const rounds: Round[] = [];
-  let power: Measurement['power'];
+  let powerW: Measurement['powerW'];
   for await (const line of createInterface({ input: child.stdout })) {
     if (!line.startsWith('{')) continue;
     rounds.push(JSON.parse(line) as Round);
     sampler.start();
-    if (rounds.length > settings.rounds) power = sampler.stop();
+    if (rounds.length > settings.rounds) powerW = sampler.stop();
   }
   const [status] = await closed;
   if (status !== 0) throw new Error(`the PyTorch baseline exited with ${status}; see its error above`);
-  return { ...rounds.at(-1)!, tokensPerS: median(rounds.slice(1).map(({ tokensPerS }) => tokensPerS)), power };
+  return { ...rounds.at(-1)!, tokensPerS: median(rounds.slice(1).map(({ tokensPerS }) => tokensPerS)), powerW };
 }

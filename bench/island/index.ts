@@ -6,7 +6,7 @@ import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, chosen } from '../common/sections.ts';
-import { hasGpu, runBaseline } from './baseline.ts';
+import { runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
 import { pauseFigures } from './pause.ts';
 import { compareQuantizations } from './quantization.ts';
@@ -14,10 +14,10 @@ import { type IslandRun, runIsland } from './whole-island.ts';
 
 /**
  * `npm run bench island`: a whole island beside a plain transformers and PEFT loop, in turn, with the island's batch,
- * context, optimizer, adapters, threads and device. The loop uses the faster of float32 and bfloat16 on a CPU, and the
- * island's precision on a GPU. Neither side validates or saves while it is timed.
+ * context, optimizer, adapters and threads. Both use the CPU; `bench gpu` has the GPU. The loop uses the faster of
+ * float32 and bfloat16. Neither side validates or saves while it is timed.
  *
- * Settings are the defaults, except for the length of rounds. On a CPU they are at most the shortest default, so merges
+ * Settings are the defaults, except for the length of rounds. They are at most the shortest default, so merges
  * weigh more than in a long run.
  */
 const BASE = 'HuggingFaceTB/SmolLM2-135M';
@@ -40,7 +40,7 @@ interface Length {
 }
 
 const LENGTHS = {
-  cpu: { rounds: 2, innerSteps: { lora: 2, full: 5 }, baseline: { rounds: 3, steps: 1 }, heldOutTokens: 2_048 },
+  long: { rounds: 2, innerSteps: { lora: 2, full: 5 }, baseline: { rounds: 3, steps: 1 }, heldOutTokens: 2_048 },
   short: {
     rounds: 2,
     innerSteps: { lora: 2, full: 2 },
@@ -48,7 +48,6 @@ const LENGTHS = {
     heldOutTokens: 512,
     batch: 1,
   },
-  gpu: { rounds: 3, innerSteps: { lora: 30, full: 30 }, baseline: { rounds: 3, steps: 30 }, heldOutTokens: 8_192 },
 } as const satisfies Record<string, Length>;
 
 export async function island(options: BenchOptions): Promise<boolean> {
@@ -57,19 +56,18 @@ export async function island(options: BenchOptions): Promise<boolean> {
   const sections = chosen([...SECTIONS, ...others], options.only);
   if (sections === undefined) return false;
   const python = findPyTorch();
-  const gpu = python === undefined ? undefined : hasGpu(python);
-  if (python === undefined || gpu === undefined) {
+  if (python === undefined) {
     console.error(
       'The baseline needs PyTorch, transformers and PEFT: run `npm run pytorch`, or set HELIOTROPE_PYTHON.',
     );
     return false;
   }
-  const length: Length = LENGTHS[options.short ? 'short' : gpu ? 'gpu' : 'cpu'];
+  const length: Length = LENGTHS[options.short ? 'short' : 'long'];
   const figures: Figure[] = [];
   for (const section of sections) {
     if (section.id === 'quantization') figures.push(...(await compareQuantizations(TEXT, python, options.short)));
     else if (section.id === 'pause') figures.push(...(await pauseFigures(TEXT, python, options.short)));
-    else figures.push(...(await compare(section, length, python, gpu)));
+    else figures.push(...(await compare(section, length, python)));
   }
   publish('island', startedAt, figures, options.json);
   return true;
@@ -79,39 +77,31 @@ async function compare(
   { id, model, target }: (typeof SECTIONS)[number],
   length: Length,
   python: string,
-  gpu: boolean,
 ): Promise<readonly Figure[]> {
   const figure = (name: string, value: number, unit: string, note = ''): Figure => ({
     ...{ id: `island.${id}.${name}`, value, unit, target: null, met: null, note },
   });
-  const figuresOf = (who: string, { tokensPerS, peakMemoryBytes, power }: Measurement, note: string) => [
+  const figuresOf = (who: string, { tokensPerS, peakMemoryBytes, powerW }: Measurement, note: string) => [
     figure(`${who}tokens-per-s`, tokensPerS, 'tokens/s', note),
-    figure(`${who}memory`, peakMemoryBytes / 1e9, 'GB', gpu ? "peak, without the GPU's" : 'peak'),
-    ...(power === undefined ? [] : [figure(`${who}energy`, power.watts / tokensPerS, 'J/token', power.meters)]),
+    figure(`${who}memory`, peakMemoryBytes / 1e9, 'GB', 'peak'),
+    ...(powerW === undefined ? [] : [figure(`${who}energy`, powerW / tokensPerS, 'J/token', 'RAPL')]),
   ];
 
   const innerSteps = length.innerSteps[id];
   console.error(`${id}: the island …`);
-  const ours = await runIsland(runFileOf(model, innerSteps, length), gpu ? python : undefined);
+  const ours = await runIsland(runFileOf(model, innerSteps, length));
   const { job, engine, threads, summary } = ours;
-  const onGpu = engine.device !== 'CPU';
-  if (onGpu && !gpu)
-    throw new Error(
-      `The island used ${engine.device}, but ${python} has no GPU. Set HELIOTROPE_PYTHON to one that has.`,
-    );
 
   console.error(`${id}: the PyTorch loop …`);
   const { batch, context, inner } = job;
-  const { precision, note } = onGpu
-    ? { precision: engine.precision, note: 'as the island' }
-    : fastestCpuPrecision(python, BASE);
-  const same = { batch, context, inner, lora: job.model.lora, onGpu, precision, threads };
+  const { precision, note } = fastestCpuPrecision(python, BASE);
+  const same = { batch, context, inner, lora: job.model.lora, precision, threads };
   const theirs = await runBaseline(python, { base: BASE, text: TEXT, ...same, ...length.baseline });
   if (theirs.trained !== summary.trainedParameters)
     throw new Error(`The baseline trains ${theirs.trained} parameters, but the island ${summary.trainedParameters}.`);
 
   const frozen = summary.parameters - summary.trainedParameters;
-  const isQuantized = engine.name === 'embedded' && !onGpu && quantizationOf(job, frozen) === 'int8';
+  const isQuantized = quantizationOf(job, frozen) === 'int8';
   const ratio = ours.tokensPerS / theirs.tokensPerS;
   const setting = `${batch} × ${context} tokens, ${inner.optimizer}, ${threads} threads`;
   const figures = [
@@ -126,7 +116,7 @@ async function compare(
   if (!isQuantized) return figures;
 
   console.error(`${id}: the island without quantization …`);
-  const plain = await runIsland(runFileOf({ ...model, quantization: 'none' }, innerSteps, length), undefined);
+  const plain = await runIsland(runFileOf({ ...model, quantization: 'none' }, innerSteps, length));
   const lossOf = (run: IslandRun): number => run.summary.validationLoss.after!;
   const increase = lossOf(ours) / lossOf(plain) - 1;
   const losses = `held out after ${summary.steps} steps: ${lossOf(ours).toFixed(4)} with int8, ${lossOf(plain).toFixed(4)} without`;

@@ -25,12 +25,10 @@ export interface IslandRun extends Measurement {
 }
 
 /**
- * Runs `heliotrope serve` and one `heliotrope join` with default flags. A round is timed from one merge to the next, so
+ * Runs `heliotrope serve` and one `heliotrope join` on the CPU. A round is timed from one merge to the next, so
  * it includes the upload, the merge and the download; a first round of one step is the warm-up.
- *
- * @param python the PyTorch that the island may choose; without one, it is a new installation
  */
-export async function runIsland(runFile: object, python: string | undefined): Promise<IslandRun> {
+export async function runIsland(runFile: object): Promise<IslandRun> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-island-'));
   const [file, trace] = [path.join(folder, 'bench.yaml'), path.join(folder, 'trace.json')];
   writeFileSync(file, JSON.stringify({ ...runFile, islands: 1 }));
@@ -43,7 +41,7 @@ export async function runIsland(runFile: object, python: string | undefined): Pr
       ['--disable-warning=ExperimentalWarning', ENTRY, ...args, '--exit-on-stdin-close'],
       {
         cwd: folder,
-        env: { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), HELIOTROPE_PYTHON: python },
+        env: { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), HELIOTROPE_PYTHON: undefined },
         stdio: ['pipe', args[0] === 'serve' ? 'pipe' : 'ignore', 'inherit'],
       },
     );
@@ -55,7 +53,7 @@ export async function runIsland(runFile: object, python: string | undefined): Pr
   try {
     const host = start('serve', file, '--jsonl', '--port', '0', '--no-lan');
     const merges: { readonly atMs: number; readonly tokens: number }[] = [];
-    let [run, summary, power]: [string, Summary | undefined, Measurement['power']] = ['', undefined, undefined];
+    let [run, summary, powerW]: [string, Summary | undefined, Measurement['powerW']] = ['', undefined, undefined];
     let job: Job | undefined;
     for await (const text of createInterface({ input: host.stdout! })) {
       const line = JSON.parse(text) as ServeLine;
@@ -65,12 +63,15 @@ export async function runIsland(runFile: object, python: string | undefined): Pr
         run = path.resolve(folder, line.folder);
         job = storedJobOf(run);
         // Without its island, the host would wait for an hour.
-        start('join', line.invitation, '--quiet', '--trace', trace).once('exit', (code) => code === 0 || host.kill());
+        start('join', line.invitation, '--device', 'cpu', '--quiet', '--trace', trace).once(
+          'exit',
+          (code) => code === 0 || host.kill(),
+        );
       }
       if (line.kind !== 'record' || line.record.kind !== 'merge') continue;
       merges.push({ atMs: performance.now(), tokens: line.record.contributions[0]?.tokens ?? 0 });
       sampler.start();
-      if (1 + (merges.length - 1) * job!.outer.innerSteps >= job!.stop.steps) power = sampler.stop();
+      if (1 + (merges.length - 1) * job!.outer.innerSteps >= job!.stop.steps) powerW = sampler.stop();
     }
     await Promise.all(exits);
     if (job === undefined || summary?.status !== 'finished') throw new Error('the run failed; see the error above');
@@ -81,7 +82,7 @@ export async function runIsland(runFile: object, python: string | undefined): Pr
       tokensPerS: median(merges.slice(1).map(({ atMs, tokens }, i) => (1000 * tokens) / (atMs - merges[i]!.atMs))),
       stepTokensPerS: (1000 * job.batch * job.context) / median(steps.slice(1).map(({ tookMs }) => tookMs)),
       peakMemoryBytes: summary.islandDetails[0]!.peakMemoryBytes,
-      ...{ power, job, engine, threads, summary },
+      ...{ powerW, job, engine, threads, summary },
     };
   } finally {
     sampler.stop();

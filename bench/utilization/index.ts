@@ -16,10 +16,9 @@ import {
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
-import { findPyTorch } from '../common/pytorch.ts';
+import { findPyTorch, hasGpu } from '../common/pytorch.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import type { Link } from '../common/throttle.ts';
-import { hasGpu } from '../island/baseline.ts';
 import { CACHE, type Recording, record } from './cluster.ts';
 import { lossGap } from './loss-gap.ts';
 import { type Shares, sharesOf, sum } from './shares.ts';
@@ -56,11 +55,11 @@ const SCENARIOS: readonly Scenario[] = [
 
 export async function utilization(options: BenchOptions): Promise<boolean> {
   const python = findPyTorch();
-  const gpu = python === undefined ? undefined : hasGpu(python);
-  if (python === undefined || gpu === undefined) {
+  if (python === undefined) {
     console.error('The islands need PyTorch: run `npm run pytorch`, or set HELIOTROPE_PYTHON.');
     return false;
   }
+  const gpu = hasGpu(python);
   const cache = new FigureCache(path.join(CACHE, 'figures.jsonl'));
   const measured = new Map<Scenario, readonly Figure[]>();
   const figuresOf = async (scenario: Scenario): Promise<readonly Figure[]> => {

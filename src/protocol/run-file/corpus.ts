@@ -10,7 +10,7 @@ export const heldOut = z
   .max(0.5)
   .default(DEFAULT_VALIDATION_FRACTION)
   .describe(
-    'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private. A fine-tune on much text holds out only what it validates on.',
+    'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private. A fine-tune on over 100 records holds out less, and validates on all of it.',
   );
 
 /** One name, or a list of them. */

@@ -164,7 +164,7 @@ export const innerSchema = z
       .enum(['float32', 'float16', 'bfloat16'])
       .default('float32')
       .describe(
-        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, an island that trains in PyTorch may choose bfloat16 or TF32.',
+        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, an island that trains in PyTorch may choose bfloat16 or TF32, and 8 bits for a frozen base.',
       ),
   })
   .prefault({});

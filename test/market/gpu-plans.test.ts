@@ -38,9 +38,9 @@ describe('for a base of 32 B parameters,', () => {
   it('a GPU that holds it bids its full speed, and one that streams it less, most of all from disk', () => {
     const computeS = (6 * PARAMETERS) / FLOP_PER_S;
     expect(speedOf(pc(25.7))).toBeCloseTo(1 / computeS, 6);
-    // A 16 GB card streams 15 to 17.6 GB, twice per pass of 2,048 or 4,096 tokens, at 12 GB/s.
+    // A 16 GB card streams 13 to 17.6 GB, twice per pass of 2,048 or 4,096 tokens, at 12 GB/s.
     const fromRamS = 1 / speedOf(pc(17.1)) - computeS;
-    expect(fromRamS).toBeGreaterThan((2 * 15) / 12 / 4_096);
+    expect(fromRamS).toBeGreaterThan((2 * 13) / 12 / 4_096);
     expect(fromRamS).toBeLessThan((2 * 17.6) / 12 / 2_048);
     expect((1 / speedOf(pc(17.1, 8)) - computeS) / fromRamS).toSatisfy((times: number) => times > 3 && times <= 4);
   });

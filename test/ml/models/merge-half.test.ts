@@ -95,7 +95,7 @@ it('a save in the background lets other work run, and removes what a killed save
   const folder = scratch();
   writeFileSync(path.join(folder, 'model-00001-of-00004.safetensors.77.tmp'), '');
   const tensors = new Map(['a', 'b'].map((name) => [name, inMemory([4], values(4, 1))]));
-  const saving = writeInBackground(writingShards(folder, tensors, 16));
+  const saving = writeInBackground(writingShards(folder, tensors, { bytes: 16 }));
   expect(readdirSync(folder)).not.toContain('model.safetensors.index.json');
   await saving;
   expect(readdirSync(folder).toSorted()).toEqual([

@@ -89,9 +89,7 @@ def check(run):
     model.configure(model.layer_count, compiled=False)
     hidden = model.hidden(tokens)[0, :-1]
     weights = torch.ones(len(hidden))
-    _, gradient = chunked_cross_entropy(
-        hidden, model.head, tokens[0, 1:], weights, dtype=torch.float32, gradient_scale=1
-    )
+    _, gradient = chunked_cross_entropy(hidden, model.head, tokens[0, 1:], weights, dtype=torch.float32)
     hidden.backward(gradient)
     errors["gradient"] = max(error(p.grad, each) for p, each in zip(trained.values(), wanted, strict=True))
     # Rounding may route a few tokens to another expert.

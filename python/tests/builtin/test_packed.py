@@ -219,6 +219,8 @@ def test_a_grpo_group_computes_its_prompt_once(tmp_path):
     assert_same_gradient(
         learner, torch.autograd.grad(loss, list(map(model.get_parameter, learner.parameters)))
     )
+    # No completion is left if all of a group have the same reward.
+    assert policy_gradient(learner, request | {"lengths": []}, torch.zeros(0)).tolist() == [0]
 
 
 @pytest.mark.parametrize("checkpointed", [0, 2, 6])

@@ -56,7 +56,7 @@ class _PolicyBatch:
         """This rank's scores, with zeros for the other ranks' sequences."""
         model, scores = self._model, torch.zeros(self.count, 2, device=self._device)
         chunk_tokens = max(1, chunk_logits(self._device) // model.head.rows)
-        inputs = {row: ids[:-1] for row, ids in enumerate(self._sequences)}
+        inputs = {row: self._sequences[row][:-1] for row in range(len(self._lengths))}
         with devices.tf32(False):
             for part in self._divider.of_records(model, inputs, plan, unit_rows=1, may_share=True):
                 places, targets, indices = self._completions(part)

@@ -29,6 +29,6 @@ else:
         patch("heliotrope.builtin.plan._QUANTIZED_BASE_PARAMETERS", 0),
         patch("heliotrope.builtin.learner._MAX_VERIFIER_BASE_BYTES", 0),
         # The resident engines check the same config on a tiny copy, which takes a second at each start.
-        patch("heliotrope.builtin.models.type_check._check", lambda _: (True, True)),
+        patch("heliotrope.builtin.models.type_check._check", lambda _: (True, True, True)),
     ):
         main()

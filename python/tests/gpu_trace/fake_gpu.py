@@ -79,7 +79,7 @@ def install() -> Any:
     read_into, streamed.TensorFile.write = streamed.TensorFile.read_into, lambda *_: None
     # A model type is checked on a tiny copy with real values.
     streamed.TensorFile.read_into = lambda file, to, at: isinstance(to, FakeTensor) or read_into(file, to, at)
-    weights._PIECE_WEIGHTS, weights._DISK_RESERVE_BYTES, weights._LOAD_THREADS = 2**40, -(2**50), 1
+    weights._PIECE_WEIGHTS, weights._DISK_RESERVE_BYTES, weights._LOAD_THREADS = 2**26, -(2**50), 1
     return FakeTensorMode(allow_non_fake_inputs=True)
 
 

@@ -29,7 +29,9 @@ def block_weights(device: torch.device) -> int:
 def quantize(rows: Tensor) -> tuple[Tensor, Tensor]:
     """Symmetric int8 values [rows, columns] and a float32 scale per row [rows, 1]."""
     rows = rows.float()
-    scales = (rows.abs().amax(1, keepdim=True) / _INT8_MAX).clamp_(min=torch.finfo(torch.float32).tiny)
+    # A GPU would multiply by the reciprocal of a scalar, and get other scales than a CPU.
+    scales = rows.abs().amax(1, keepdim=True) / rows.new_full((1,), _INT8_MAX)
+    scales.clamp_(min=torch.finfo(torch.float32).tiny)
     return (rows / scales).round_().to(torch.int8), scales
 
 

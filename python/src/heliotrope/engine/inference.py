@@ -1,7 +1,7 @@
 """The requests of `src/ml/pytorch/pytorch-inference.ts`: log-likelihoods, decoding and predictions.
 
-Node tokenizes and samples. It names the file of the weights, or else computes their bytes on request; streamed
-layers are then copied into an unnamed file.
+Node tokenizes and samples. It names the file of the weights, or else computes their bytes on request.
+Streamed layers are then copied into an unnamed file.
 """
 
 from __future__ import annotations

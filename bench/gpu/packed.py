@@ -25,18 +25,15 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 
-# Heliotrope has its own layers for the first four.
-MODEL_TYPES = (
-    *("llama", "mistral", "qwen2", "qwen3"),
-    *("gemma2", "gemma3_text", "gpt_oss", "olmo2", "phi3", "qwen3_moe"),
-)
+OWN_TYPES = ("llama", "qwen2", "qwen3")
+MODEL_TYPES = (*OWN_TYPES, "gemma2", "gemma3_text", "gpt_oss", "mistral", "olmo2", "phi3", "qwen3_moe")
 GRAPH_STEPS = 200
 ROWS, CONTEXT, VALIDATED_RECORDS = 8, 128, 256
 
 
 def gradient_error(model_type: str, folder: Path) -> float:
     model = tiny_model(model_type)
-    learner = learner_of((builtin_job if model_type in MODEL_TYPES[:4] else job_of)(model), model, folder)
+    learner = learner_of((builtin_job if model_type in OWN_TYPES else job_of)(model), model, folder)
     assert learner.model.packs
     learner.step(batch_of(RECORDS))
     loss = -torch.cat([log_probs_of(model, *record) for record in RECORDS]).mean()

@@ -12,7 +12,7 @@ import { hasGpu } from '../common/pytorch.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { downloadBase, installCheckout, installRelease, kept, productVersion, WORKSPACE } from '../race/workspace.ts';
 import { cpu, gradient, graphs, operators, products, SMALL_BASE, startAndEnd } from './any-machine.ts';
-import { defaults, pretraining, smallCards, tuned } from './on-gpu.ts';
+import { defaults, eightBit, pretraining, smallCards, tuned } from './on-gpu.ts';
 import { runScript, type Setup } from './setup.ts';
 
 /** Unsloth limits the versions of PyTorch and TRL, so each peer has its own environment. */
@@ -51,6 +51,7 @@ export async function gpu(options: BenchOptions): Promise<boolean> {
     defaults,
     bfloat16: () => tuned(setup, 'bfloat16'),
     nf4: () => tuned(setup, 'nf4'),
+    '8-bit': eightBit,
     'small-cards': smallCards,
     pretraining,
   });

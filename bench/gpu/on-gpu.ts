@@ -57,12 +57,16 @@ export async function ourSpeed(setup: Setup, steps: number, ...settings: string[
   return { ...run, tokensPerS: run.targetsPerS * tokensPerTarget, note };
 }
 
-/** @param onH200 the target for our speed, if this is that GPU */
-async function compared(id: string, ours: Speed, peers: readonly Speed[], min: number, onH200?: number) {
+/** @param onH200 the target, if this is that GPU */
+async function speedFigure(id: string, { tokensPerS, note }: Speed, onH200?: number): Promise<Figure> {
   const bound = onH200 !== undefined && /H200/.test(await query('name')) ? { min: onH200 } : undefined;
+  return figure(id, tokensPerS, 'tokens/s', note, bound);
+}
+
+async function compared(id: string, ours: Speed, peers: readonly Speed[], min: number, onH200?: number) {
   const best = Math.max(...peers.map(({ tokensPerS }) => tokensPerS));
   return [
-    figure(id, ours.tokensPerS, 'tokens/s', ours.note, bound),
+    await speedFigure(id, ours, onH200),
     ...peers.map(({ tokensPerS, note }) => figure(`${id}.${note.split(';')[0]}`, tokensPerS, 'tokens/s', note)),
     figure(`${id}.ratio`, ours.tokensPerS / best, '×', 'to the faster peer', { min }),
   ];
@@ -73,20 +77,23 @@ export async function defaults(setup: Setup): Promise<readonly Figure[]> {
   const [ours, trl] = [await ourSpeed(setup, stepsOf(setup)), await peerSpeed(setup, 'trl', stepsOf(setup))];
   const times = `${ours.wallS.toFixed(0)} s against ${trl.wallS.toFixed(0)} s`;
   return [
-    ...(await compared('defaults', ours, [trl], 2, 25_000)),
+    ...(await compared('defaults', ours, [trl], 2)),
     figure('command', ours.wallS / trl.wallS, '×', `${times}; only ours validates and merges`, { max: 0.5 }),
     figure('validation', (100 * ours.summary.evaluateS) / ours.wallS, '%', 'of the whole command', { max: 5 }),
   ];
 }
 
-/** A named precision turns 8-bit products off. */
 export async function tuned(setup: Setup, id: 'bfloat16' | 'nf4'): Promise<readonly Figure[]> {
   const quantization = `model.quantization=${id === 'nf4' ? id : 'none'}`;
-  const ours = await ourSpeed(setup, stepsOf(setup), 'inner.precision=bfloat16', quantization);
+  const ours = await ourSpeed(setup, stepsOf(setup), quantization);
   const steps = Math.min(PEER_STEPS, stepsOf(setup));
   const peers = [await peerSpeed(setup, 'trl-tuned', steps, id), await peerSpeed(setup, 'unsloth', steps, id)];
   return compared(id, ours, peers, 1, id === 'nf4' ? undefined : 16_000);
 }
+
+export const eightBit = async (setup: Setup): Promise<readonly Figure[]> => [
+  await speedFigure('8-bit', await ourSpeed(setup, stepsOf(setup), 'inner.eightBitProducts=true'), 25_000),
+];
 
 const HOLD_MEMORY = `import sys, torch
 held = torch.empty(max(0, torch.cuda.mem_get_info()[0] - int(sys.argv[1])), dtype=torch.uint8, device="cuda")

@@ -175,6 +175,11 @@ const IN_RL: Rules = [
     when: (run) => isRl(run) && run.inner.precision !== 'float32',
     why: 'on the learners of a reinforcement learning run, which check rollouts in float32',
   },
+  {
+    names: ['inner.eightBitProducts'],
+    when: (run) => run.inner.eightBitProducts === true && (isRl(run) || run.dpo !== undefined || !run.model.lora),
+    why: 'without LoRA, in DPO, or in reinforcement learning',
+  },
 ];
 
 /** A rule for keys that only some values of an `inner` setting use. */

@@ -3,7 +3,7 @@
  * change. A callback that only prints may ignore the code, but one that forwards notices must pass it on.
  */
 
-/** The island trains in another way than it was asked to, which the user must learn even from a quiet island. */
+/** The island trains in another way than expected, which the user must learn even from a quiet island. */
 const WARNING_CODES = [
   'engine-fallback',
   'precision-fallback',

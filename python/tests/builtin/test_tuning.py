@@ -106,12 +106,12 @@ def test_an_outlier_channel_leaves_the_others_their_precision(product, error):
 class Device:
     """A tuner on a device whose steps take 1 s, and whose variants have given speedups and errors."""
 
-    def __init__(self, speedups, errors=None, precision="float32", wanted=None):
+    def __init__(self, speedups, errors=None, allows_rounding=True, wanted=None):
         self.said, self.tried, self._now_s = [], [], 0.0
         self._speedups, self._errors = {"plain": 1, **speedups}, errors or {}
         model = LanguageModel()
         model.matrix = FrozenMatrix(torch.empty(2**15, 2**15, device="meta"))
-        job = {"inner": {"precision": precision}, "batch": 8, "context": 512}
+        job = {"inner": {"eightBitProducts": True} if allows_rounding else {}, "batch": 8, "context": 512}
         with patch.object(tuning, "tunes_on", lambda _: True):
             self._tuner = tuning.Tuner(job, model, CPU, Ranks(None), self.said.append, wanted=wanted)
 
@@ -177,9 +177,9 @@ def test_inaccurate_products_are_not_used(errors, reason):
     assert f"training without int8 products: {reason}" in device.said
 
 
-@pytest.mark.parametrize(("precision", "may_round"), [("bfloat16", True), ("float32", False)])
-def test_a_named_precision_and_verified_steps_keep_16_bits(precision, may_round):
-    device = Device({"compiled": 1.4, "int8": 2}, precision=precision)
+@pytest.mark.parametrize(("allows_rounding", "may_round"), [(False, True), (True, False)])
+def test_default_runs_and_verified_steps_keep_16_bits(allows_rounding, may_round):
+    device = Device({"compiled": 1.4, "int8": 2}, allows_rounding=allows_rounding)
     assert (device.choice(10_000, may_round=may_round), device.tried) == ("compiled", ["compiled"])
 
 

@@ -47,7 +47,7 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
       ? []
       : [
           because('records stay whole, unless they are long texts', 'data', { packing: fitted.packing }),
-          because('enough for a steady loss, unless validating that would take over 5 % of the run', 'data', {
+          because('a tenth of small data, and less of more, so that validation stays short', 'data', {
             heldOut: fitted.heldOut,
           }),
           !fitted.packing && because('fits the records, apart from rare long ones', '', { context }),

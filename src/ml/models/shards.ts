@@ -1,6 +1,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
 import { bytesOf as fileBytes, type Writing, writeFileAtomic, writeNow, writingPieces } from '../../util/files.ts';
 import { parsedFile } from '../../util/parsed-files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
@@ -141,6 +142,13 @@ export function openAsOne(files: readonly string[]): Safetensors {
   const close = (): void => {
     for (const shard of shards) shard.close();
   };
+  const missing = files.length > 1 ? files.find((file) => !existsSync(file)) : undefined;
+  if (missing !== undefined)
+    throw new HelioError(
+      'HELIO-3001',
+      `${missing} is missing, but ${INDEX} lists it.`,
+      'Download or copy the model again.',
+    );
   try {
     for (const file of files) shards.push(openSafetensors(file));
   } catch (error) {

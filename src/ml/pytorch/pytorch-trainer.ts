@@ -186,7 +186,7 @@ export class PyTorchTrainer implements TrainingEngine {
 
   #announce(products: string): void {
     this.#sayProducts?.(
-      `training multiplies by the frozen base in ${products}, which is faster on this GPU; inner.precision: bfloat16 keeps 16 bits`,
+      `training multiplies by the frozen base in ${products}, which is faster on this GPU`,
       'eight-bit-products',
     );
     this.#sayProducts = undefined;

@@ -164,7 +164,13 @@ export const innerSchema = z
       .enum(['float32', 'float16', 'bfloat16'])
       .default('float32')
       .describe(
-        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, an island that trains in PyTorch may choose bfloat16 or TF32, and 8 bits for a frozen base.',
+        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, an island that trains in PyTorch may choose bfloat16 or TF32.',
+      ),
+    eightBitProducts: z
+      .boolean()
+      .optional()
+      .describe(
+        'With LoRA, let a GPU multiply by the frozen base in int8 or FP8 if that is faster. This can raise the loss. Default: false.',
       ),
   })
   .prefault({});

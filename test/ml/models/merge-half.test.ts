@@ -7,7 +7,7 @@ import { configReader } from '../../../src/ml/models/config-reader.ts';
 import { keepsHalf, savedTensors, savingWeights } from '../../../src/ml/models/hugging-face.ts';
 import { withRoundedUpdate } from '../../../src/ml/models/merge-half.ts';
 import { type LanguageConfig, parametersOf, readModelConfig } from '../../../src/ml/models/model.ts';
-import { totalBytes, writingShards } from '../../../src/ml/models/shards.ts';
+import { indexIn, openShards, totalBytes, writeShards, writingShards } from '../../../src/ml/models/shards.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { inMemory, LazyArrays, type TensorSource } from '../../../src/ml/tensor/tensor-source.ts';
 import { writeInBackground } from '../../../src/util/files.ts';
@@ -89,6 +89,13 @@ describe('Qwen3-8B with a merged adapter', () => {
   it('is the exception: a model of one shard is merged in float32', () => {
     expect(keepsHalf({ ...model, layers: 1, vocabularySize: 1_000 })).toBe(false);
   });
+});
+
+it('a missing shard is named', () => {
+  const folder = scratch();
+  writeShards(folder, new Map(['a', 'b'].map((name) => [name, inMemory([4], values(4, 1))])), 16);
+  rmSync(path.join(folder, 'model-00002-of-00002.safetensors'));
+  expect(() => openShards(indexIn(folder))).toThrow(/00002-of-00002.safetensors is missing, but .*index.json lists it/);
 });
 
 it('a save in the background lets other work run, and removes what a killed save left', async () => {

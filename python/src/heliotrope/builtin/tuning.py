@@ -1,4 +1,4 @@
-"""Decides whether to compile a learner's blocks, and whether they multiply by the frozen base in 8 bits.
+"""Decides whether to compile a learner's blocks, and whether to use `inner.eightBitProducts`.
 
 Training starts without the compiler. After a few steps, their time and the run's length tell whether a faster
 variant would repay its compilation. A variant then repeats the next batch beside the plain operators, and is
@@ -165,11 +165,9 @@ class Tuner:
         """What each variant that suits the run and the device is worth, as far as is known."""
         speedups = {_COMPILED: _COMPILED_SPEEDUP}
         weights = sum(len(m.values) * m.inputs for m in self._model.modules() if isinstance(m, FrozenMatrix))
-        # A run that names its precision keeps it. DPO's margin is a small difference of large sums.
-        is_free = (
-            self._job["inner"]["precision"] == "float32" and "dpo" not in self._job and not self._is_forced
-        )
-        if may_round and is_free and plan.precision == "bfloat16" and weights >= _MIN_ROUNDED_WEIGHTS:
+        # DPO's margin is a small difference of large sums.
+        is_allowed = self._job["inner"].get("eightBitProducts") and "dpo" not in self._job and may_round
+        if is_allowed and plan.precision == "bfloat16" and weights >= _MIN_ROUNDED_WEIGHTS:
             with suppress(torch.OutOfMemoryError):
                 rates = eight_bit.speedups(self._device)
                 form = max(rates, key=lambda each: rates[each], default=None)

@@ -143,14 +143,18 @@ export function* writingPieces(file: string, pieces: Iterable<Uint8Array>, mode 
 }
 
 /** Like {@link writePiecesAtomic}, but the thread stays free while the disk works. */
-export async function streamPiecesAtomic(file: string, pieces: Iterable<Uint8Array>): Promise<void> {
+export async function streamPiecesAtomic(
+  file: string,
+  pieces: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
+  mode = 0o666,
+): Promise<void> {
   const temporary = `${file}.${process.pid}.tmp`;
   try {
     requireReplaceable(file);
     makeFolder(path.dirname(file));
-    const handle = await open(temporary, 'w');
+    const handle = await open(temporary, 'w', mode);
     try {
-      for (const piece of pieces) await handle.writeFile(piece);
+      for await (const piece of pieces) await handle.writeFile(piece);
       await handle.sync();
     } finally {
       await handle.close();

@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { linkSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
@@ -230,7 +230,11 @@ describe('moving a run', () => {
     const account = (await run(['receipts', 'moving'], here)).stdout;
     expect(account).toMatch(/^island-1 +\d+ merges? +[\d,]+ tokens .*\nAll are signed by the host \S+\.\n$/);
     const own = path.join(there, 'own.tar.gz');
+    // An earlier archive is replaced only by a complete one, so its bytes are never written to.
+    writeFileSync(own, 'earlier');
+    linkSync(own, `${own}.link`);
     expect((await run(['runs', 'export', 'moving', '--with-keys', '--out', own], here)).status).toBe(0);
+    expect([readFileSync(`${own}.link`, 'utf8'), statSync(own).mode & 0o777]).toEqual(['earlier', 0o600]);
     rmSync(path.join(here, 'runs'), { recursive: true });
     // The receipts verify both with the keys (same host identity) and without them (signed by the previous host).
     for (const args of [[own, '--with-keys'], [file]]) {

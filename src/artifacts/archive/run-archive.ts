@@ -1,12 +1,9 @@
 import {
-  chmodSync,
-  closeSync,
   cpSync,
   createWriteStream,
   existsSync,
   mkdirSync,
   mkdtempSync,
-  openSync,
   readdirSync,
   readFileSync,
   realpathSync,
@@ -45,7 +42,7 @@ import { isRunSecret, secretFile } from '../../run-folder/run-secrets.ts';
 import { openStores, openStoresToRead } from '../../run-folder/stores.ts';
 import { refuseTruncated } from '../../run-folder/truncated-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { makeFolder, streamPiecesAtomic, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { ARCHIVED_FOLDERS, BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
@@ -240,9 +237,8 @@ export async function writeRunArchive(
     for (const hash of blobsOf(history))
       await pipeline(blobs.getPieces(hash), createWriteStream(path.join(scratch, BLOBS, hash)));
     // An archive with keys lets its holder act as the host, so only the owner may read it.
-    closeSync(openSync(out, 'w', withKeys ? 0o600 : 0o666));
-    if (withKeys) chmodSync(out, 0o600);
-    await create({ gzip: true, cwd: scratch, file: out, portable: true }, ['.']);
+    const mode = withKeys ? 0o600 : 0o666;
+    await streamPiecesAtomic(out, create({ gzip: true, cwd: scratch, portable: true }, ['.']), mode);
   } catch (error) {
     throw explainSystemError(error, `export the run to ${out}`);
   } finally {

@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 import { setFlagsFromString } from 'node:v8';
-import { runCommand } from './run-command.ts';
+import { explainSystemError, type HelioError } from '../util/errors.ts';
+import { printError, runCommand } from './run-command.ts';
 
 /** A changed V8 flag invalidates the compile cache, so it waits until the threads of a run have started. */
 const STARTED_MS = 5_000;
@@ -13,11 +14,15 @@ if (['serve', 'join'].includes(process.argv[2] ?? ''))
 const isClosedTerminal = (stream: NodeJS.WriteStream, error: NodeJS.ErrnoException): boolean =>
   stream.isTTY && error.code === 'EIO';
 
+let outputError: HelioError | undefined;
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (isClosedTerminal(process.stdout, error)) return;
-  if (error.code !== 'EPIPE') throw error;
   // The reader has closed the pipe, as in `sample RUN | head`.
-  process.exit(0);
+  if (error.code === 'EPIPE') process.exit(0);
+  // The command continues, so that a run still saves its model.
+  if (outputError !== undefined) return;
+  outputError = explainSystemError(error, 'write the output');
+  printError(outputError);
 });
 // A run whose parent has died must still write its checkpoint.
 process.stderr.on('error', (error: NodeJS.ErrnoException) => {
@@ -25,4 +30,5 @@ process.stderr.on('error', (error: NodeJS.ErrnoException) => {
 });
 process.exitCode = await runCommand(process.argv);
 // Exit explicitly: a parent's pipe or a signal handler could keep the process alive.
-process.stdout.write('', () => process.exit());
+// A failed write emits its error after the callback.
+process.stdout.write('', () => setImmediate(() => process.exit(process.exitCode || outputError?.exitCode)));

@@ -19,6 +19,12 @@ function usageError(error: CommanderError): HelioError {
   return new HelioError('HELIO-1006', what.replaceAll('\n', ' '), remedy);
 }
 
+export function printError({ code, what, remedy }: HelioError): void {
+  const { red, dim } = pc.createColors(process.stderr.isTTY === true && !process.env.NO_COLOR);
+  const [cause, advice] = [what, remedy].map((text) => plain(withCommandPrefix(text)));
+  process.stderr.write(`${red('error')} ${dim(code)} ${cause}\n      ${advice}\n`);
+}
+
 /** Prints an error's code, cause and remedy, and returns its exit status. */
 function explain(error: unknown, argv: readonly string[]): number {
   const isJson = argv.includes('--jsonl') || argv.includes('--json');
@@ -33,12 +39,7 @@ function explain(error: unknown, argv: readonly string[]): number {
       remedy: 'Report this with the command that led to it.',
     };
     process.stdout.write(`${json({ kind: 'error', ...body })}\n`);
-  } else if (known !== undefined) {
-    const { red, dim } = pc.createColors(process.stderr.isTTY === true && !process.env.NO_COLOR);
-    process.stderr.write(
-      `${red('error')} ${dim(known.code)} ${plain(withCommandPrefix(known.what))}\n      ${plain(withCommandPrefix(known.remedy))}\n`,
-    );
-  }
+  } else if (known !== undefined) printError(known);
   if (known === undefined)
     process.stderr.write(
       `error HELIO-0000 ${plain(String(error instanceof Error ? error.stack : error))}\n      Report this with the command that led to it.\n`,

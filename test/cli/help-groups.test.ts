@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process';
+import { closeSync, openSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { describe, expect, it } from 'vitest';
@@ -87,6 +88,13 @@ describe('heliotrope COMMAND --help', () => {
       expect(shown[0]![0]).toBe('Options:');
     },
   );
+});
+
+it.runIf(process.platform === 'linux')('a command fails if its output cannot be written', () => {
+  const [main, full] = [path.resolve(import.meta.dirname, '../../src/cli/main.ts'), openSync('/dev/full', 'w')];
+  const { stderr, status } = spawnSync(process.execPath, [main, 'path', 'docs'], { stdio: ['ignore', full, 'pipe'] });
+  closeSync(full);
+  expect([status, String(stderr)]).toEqual([1, expect.stringMatching(/^error HELIO-3002 No space.*\n.*\n$/)]);
 });
 
 describe('start-up', () => {

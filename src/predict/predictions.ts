@@ -2,6 +2,7 @@
 import { outputLabelsOf } from '../data-loading/output-labels.ts';
 import type { ExamplePreparation } from '../data-loading/run-data.ts';
 import { sigmoid, softmax } from '../ml/inference/predictor.ts';
+import { csvRow } from '../util/csv.ts';
 
 export type InputCell = string | number | boolean | null;
 
@@ -94,19 +95,7 @@ export function* tableRows({ task, columns, rows }: Predictions): Generator<read
 
 /** The lines of a CSV file (RFC 4180), each with its line end. */
 export function* csvLines(predictions: Predictions, separator = ','): Generator<string> {
-  for (const cells of tableRows(predictions)) yield `${cells.map(csvCell).join(separator)}\n`;
-}
-
-/** The prefixes that make a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */
-const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r]/;
-/** A signed number in any notation, or a dash for a missing value. Both are harmless and need no escaping. */
-const SIGNED_NUMBER = /^(?:-+|[+-]\p{Sc}?[\p{Zs}.,]?\d[\d.,'’\p{Zs}]*(?:[eE][+-]?\d+)?[%\p{Sc}]?)$/u;
-
-/** Text that a spreadsheet would run as a formula gets a leading apostrophe. */
-export function csvCell(cell: InputCell): string {
-  const text = String(cell ?? '');
-  const safe = FORMULA.test(text) && !SIGNED_NUMBER.test(text) ? `'${text}` : text;
-  return /[",;\t\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
+  for (const cells of tableRows(predictions)) yield `${csvRow(cells, { separator, keepsNumbers: true })}\n`;
 }
 
 const zip = <T>(names: readonly string[], values: readonly T[]): Record<string, T> =>

@@ -11,7 +11,8 @@ const MAX_VALUE_CHARS = 500;
 
 /**
  * A job's settings by their dotted run-file keys. Others can read a tracker, so local paths are reduced to file names,
- * URLs lose their credentials and query, and a reward is only named.
+ * URLs lose their credentials and query, and a reward is only named. The sample prompt is left out, because its default
+ * is a record.
  */
 export function trackedSettings(job: Job): Settings {
   const { draft: _, tasks, tokenizer, ...named } = movePaths(job, (file) => path.basename(file));
@@ -20,6 +21,7 @@ export function trackedSettings(job: Job): Settings {
     stop: { ...job.stop, steps: isEndless(job.stop.steps) ? 'endless' : job.stop.steps },
     // A stored run names its own copy of the tokenizer, and a template is too long.
     tokenizer: 'vocabularySize' in tokenizer ? { vocabularySize: tokenizer.vocabularySize } : undefined,
+    sample: { ...job.sample, prompt: undefined },
     tasks: tasks?.map(({ file }) => file),
     rl: named.rl && { ...named.rl, reward: named.rl.reward?.kind },
   });

@@ -49,6 +49,12 @@ it("lists the settings by their documented keys, without the host's folders or a
   expect(JSON.stringify(settings)).not.toContain('secret');
 });
 
+it('leaves out the sample prompt, which may be a record', () => {
+  const settings = trackedSettings(jobOf('sample: { prompt: Jane Roe has diabetes., tokens: 7 }'));
+  expect(settings['sample.tokens']).toBe('7');
+  expect(JSON.stringify(settings)).not.toContain('Jane Roe');
+});
+
 it('turns MLflow off in an imported run, and says so', () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'imported-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));

@@ -64,6 +64,19 @@ def test_the_defaults_of_a_class_apply(kind: Any, tmp_path: Path) -> None:
     assert not keys.keys() & {"stop.epochs", "inner.decayRatio"}
 
 
+def test_the_config_of_another_method_is_refused_by_name() -> None:
+    kinds = [getattr(trl, name) for name in dir(trl) if name.endswith("Config")]
+    others = {each for each in kinds if issubclass(each, transformers.TrainingArguments)}
+    others -= {trl.SFTConfig, trl.DPOConfig, trl.GRPOConfig}
+    assert trl.RewardConfig in others
+    for argument, kind in [*(("args", each) for each in others), ("peft_config", peft.AdaLoraConfig)]:
+        with pytest.raises(HelioError, match=f"{kind.__name__} is not supported"):
+            # Some constructors need a GPU or other libraries.
+            keys_of(model="a", **{argument: object.__new__(kind)})
+    own = type("Own", (trl.SFTConfig,), {})(use_cpu=True, learning_rate=0.003)
+    assert keys_of(data=[{"text": "a"}] * 80, args=own)["inner.learningRate"] == 0.003
+
+
 def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
     args = trl.SFTConfig(
         use_cpu=True, eval_on_start=True, packing=True, optim="paged_adamw_8bit", warmup_steps=0.1

@@ -88,6 +88,13 @@ def _classes_of(value: object) -> list[str]:
     return [kind.__name__ for kind in type(value).__mro__]
 
 
+def _other_method(config: object) -> str | None:
+    """The class of TRL or PEFT behind `config`, if it selects a method that Heliotrope lacks."""
+    kinds = (kind for kind in type(config).__mro__ if kind.__module__.partition(".")[0] in ("trl", "peft"))
+    name = next((kind.__name__ for kind in kinds), None)
+    return None if name in ("SFTConfig", "DPOConfig", "LoraConfig") else name
+
+
 def _plain(value: Any) -> Any:
     value = value.value if isinstance(value, enum.Enum) else value
     return sorted(value) if isinstance(value, set | frozenset) else value
@@ -181,6 +188,10 @@ class _Translation:
             self._problems.append(
                 f"{argument}: A GRPOConfig derives batch sizes that have no equivalent. "
                 "Pass its settings as a dictionary, and the reward in `rl=` (docs/guides/rl.md)."
+            )
+        elif method := _other_method(config):
+            self._problems.append(
+                f"{argument}: {method} is not supported. Use an SFTConfig, a DPOConfig or a plain LoraConfig."
             )
         elif _CONFIGS[argument] in _classes_of(config):
             self._take_fields(config)

@@ -95,8 +95,10 @@ export function* tableRows({ task, columns, rows }: Predictions): Generator<read
 
 /** The lines of a CSV file (RFC 4180), each with its line end. */
 export function* csvLines(predictions: Predictions, separator = ','): Generator<string> {
-  for (const cells of tableRows(predictions)) yield `${csvRow(cells, { separator, keepsNumbers: true })}\n`;
+  for (const cells of tableRows(predictions)) yield `${cells.map(csvCell).join(separator)}\n`;
 }
+
+export const csvCell = (cell: InputCell): string => csvRow([cell], { keepsNumbers: true });
 
 const zip = <T>(names: readonly string[], values: readonly T[]): Record<string, T> =>
   Object.fromEntries(names.map((name, i) => [name, values[i]!]));

@@ -23,5 +23,5 @@ function csvCell(value: CsvCell, keepsNumbers: boolean): string {
  * One row, without its line break.
  * @param keepsNumbers for cells that were read from a file, whose numbers are text too
  */
-export const csvRow = (cells: readonly CsvCell[], { separator = ',', keepsNumbers = false } = {}): string =>
-  cells.map((cell) => csvCell(cell, keepsNumbers)).join(separator);
+export const csvRow = (cells: readonly CsvCell[], { keepsNumbers = false } = {}): string =>
+  cells.map((cell) => csvCell(cell, keepsNumbers)).join(',');

@@ -9,11 +9,11 @@ import { predict } from '../../src/cli/commands/predict.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { submittedJob } from '../../src/config/submitted-run.ts';
 import { onnxRuntime } from '../../src/ml/engine/native-library.ts';
+import { csvCell } from '../../src/predict/predictions.ts';
 import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
-import { csvRow } from '../../src/util/csv.ts';
 import { folderWith, grayPng, idx, pattern } from '../fixtures/images/files.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-predict-'));
@@ -201,15 +201,15 @@ describe('predict on a table', () => {
 
 describe('a CSV cell', () => {
   it.each(['=1+1', '+A1', '-2+3', '@SUM(A1)', ' =1', '＝1', "-1+cmd|' /C calc'!A0"])('%s is no formula', (text) => {
-    expect(csvRow([text], { keepsNumbers: true })).toBe(`'${text}`);
+    expect(csvCell(text)).toBe(`'${text}`);
   });
 
   it('has no formula after a semicolon, at which some spreadsheets split', () => {
-    expect(csvRow(['fine;=1+1;thanks'])).toBe(`"fine;'=1+1;thanks"`);
+    expect(csvCell('fine;=1+1;thanks')).toBe(`"fine;'=1+1;thanks"`);
   });
 
   it.each([-1.5e-9, '-3', '-.5', '+4', '-1,5', '-1 234.5', '-12%', '-$5.00', '-', 'a=b'])('%s is unchanged', (cell) => {
-    expect(parse(csvRow([cell], { keepsNumbers: true }))).toEqual([[String(cell)]]);
+    expect(parse(csvCell(cell))).toEqual([[String(cell)]]);
   });
 });
 

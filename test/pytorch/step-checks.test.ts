@@ -26,8 +26,8 @@ it.skipIf(PYTHON === undefined)(
     const runFile = {
       model: { base: './gemma', lora: { rank: 4, trainableTokens: [32, 101] }, quantization: 'nf4' },
       data: 'hf://datasets/answers/a?rowGroups=3&shuffleTokens=1024',
-      ...{ islands: 1, batch: 8, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
-      inner: { precision: 'bfloat16', microBatches: 4 },
+      ...{ islands: 1, batch: 16, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
+      inner: { precision: 'bfloat16', microBatches: 8 },
     };
     writeFileSync(file, JSON.stringify(runFile));
     const steps = vi.spyOn(RemoteTrainer.prototype, 'step');

@@ -189,7 +189,7 @@ class _Translation:
                 f"{argument}: A GRPOConfig derives batch sizes that have no equivalent. "
                 "Pass its settings as a dictionary, and the reward in `rl=` (docs/guides/rl.md)."
             )
-        elif method := _other_method(config):
+        elif _CONFIGS[argument] in _classes_of(config) and (method := _other_method(config)):
             self._problems.append(
                 f"{argument}: {method} is not supported. Use an SFTConfig, a DPOConfig or a plain LoraConfig."
             )

@@ -27,7 +27,8 @@ it.skipIf(PYTHON === undefined)(
       model: { base: './gemma', lora: { rank: 4, trainableTokens: [32, 101] }, quantization: 'nf4' },
       data: 'hf://datasets/answers/a?rowGroups=3&shuffleTokens=1024',
       ...{ islands: 1, batch: 16, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
-      inner: { precision: 'bfloat16', microBatches: 8 },
+      // Once these data are learned, the gradient nearly cancels, and honest rounding can make a check inconclusive.
+      inner: { precision: 'bfloat16', microBatches: 8, learningRate: 0.001 },
     };
     writeFileSync(file, JSON.stringify(runFile));
     const steps = vi.spyOn(RemoteTrainer.prototype, 'step');
@@ -38,7 +39,7 @@ it.skipIf(PYTHON === undefined)(
     expect(steps.mock.settledResults.findLast(({ value }) => value !== null)!.value).toMatchObject({
       retained: { engine: 'pytorch', precision: 'bfloat16', base: 'nf4' },
     });
-    // A check recomputes only a part of a step: the records that fit one prefix tree.
+    // A check recomputes only a part of a step: the records that fit one pass.
     const { tokens, stood } = verified.finding('attic')!;
     expect(tokens / stood).toBeLessThan((0.75 * verified.mergedTokens('attic')) / 24);
   },

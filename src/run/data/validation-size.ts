@@ -54,8 +54,7 @@ export function withValidationFraction(
     records > 0 ? (records * countTokens(tokenizer, sample)) / sample.length : sum('bytes') / BYTES_PER_TOKEN;
   const steady = Math.max(STEADY_RECORDS / documents, Math.max(job.evaluation.tokens, 2 * job.context) / tokens);
   const min = Number.isFinite(documents) ? MIN_RECORDS / documents : (MIN_RECORDS * job.context) / tokens;
-  // The user's `evaluation.tokens` may cost more.
-  const wanted = isDefault(job, 'evaluation.tokens') ? Math.min(steady, Math.max(AFFORDABLE_SHARE, min)) : steady;
+  const wanted = Math.min(steady, Math.max(AFFORDABLE_SHARE, min));
   const unit = 10 ** (Math.floor(Math.log10(wanted)) - 2);
   const heldOut = Number((Math.ceil(wanted / unit - 1e-6) * unit).toPrecision(3));
   return heldOut < data.heldOut ? { ...job, data: { ...data, heldOut } } : job;

@@ -95,7 +95,8 @@ describe('the validation split', () => {
     ['dozens.jsonl', 10],
     ['once.jsonl', 4],
   ])('holds out 7 percent of a smaller data set, but ten records up to a tenth (%s)', async (file, count) => {
-    expect((await prepare(file)).records!.heldOutCount).toBe(count);
+    for (const written of [{}, { evaluation: { tokens: 32_768 } }])
+      expect((await prepare(file, written)).records!.heldOutCount).toBe(count);
   });
 
   it('refuses settings that need a validation loss without one', async () => {

@@ -41,7 +41,7 @@ export async function gpu(options: BenchOptions): Promise<boolean> {
   const setup: Setup = {
     ...{ python: PYTHON, short: options.short, peerPython },
     ours: () => installCheckout(productVersion()),
-    release: () => installRelease('0.7.0', '5d56dd77e'),
+    release: () => installRelease('0.7.0'),
     inputs: () => (inputs ??= inputsOf(options)),
   };
   const sectionsOf = (all: Record<string, (setup: Setup) => ReturnType<Section['figures']>>): readonly Section[] =>

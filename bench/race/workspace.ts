@@ -57,10 +57,8 @@ async function installed(version: string, url?: string): Promise<Product> {
 export const installCheckout = (version: string): Promise<Product> => installed(version);
 
 /** Installs a release from the git history in the same way, so that it too runs its build and not its sources. */
-export function installRelease(
-  version: string,
-  commit: string = RELEASES.find((release) => release.version === version)!.commit,
-): Promise<Product> {
+export function installRelease(version: string): Promise<Product> {
+  const { commit } = RELEASES.find((release) => release.version === version)!;
   return installed(version, `git+${pathToFileURL(ROOT)}#${git('rev-parse', commit)}`);
 }
 

@@ -64,7 +64,7 @@ def callables_in(module: str, names: Sequence[str]) -> Iterator[tuple[str, str]]
         if _has_own_call(value):
             yield f"{module}:{name}", describe(loaded, name)
         for method, member in inspect.getmembers(value, inspect.isroutine) if inspect.isclass(value) else []:
-            if _is_ours(member) and (not method.startswith("_") or method == "__call__"):
+            if _is_ours(member) and callable(member) and (method == "__call__" or not method.startswith("_")):
                 yield f"{module}:{name}.{method}", describe(value, method)
 
 

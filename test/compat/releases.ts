@@ -20,6 +20,8 @@ export interface Release {
   readonly hasBackups: boolean;
   /** Whether it stores slices and their merge log, suspensions, base hashes and a home archive's state. */
   readonly hasSlices: boolean;
+  /** Whether it stores pretrained classifiers, paired validations and earlier models. */
+  readonly hasClassifiers: boolean;
   /** The wire protocol that it speaks. */
   readonly protocol: number;
 }
@@ -35,6 +37,7 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: false,
     hasBackups: false,
     hasSlices: false,
+    hasClassifiers: false,
     protocol: 5,
   },
   {
@@ -46,6 +49,7 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: false,
     hasBackups: false,
     hasSlices: false,
+    hasClassifiers: false,
     protocol: 7,
   },
   {
@@ -57,6 +61,7 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: false,
     hasBackups: false,
     hasSlices: false,
+    hasClassifiers: false,
     protocol: 7,
   },
   {
@@ -68,6 +73,7 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: true,
     hasBackups: false,
     hasSlices: false,
+    hasClassifiers: false,
     protocol: 7,
   },
   {
@@ -79,6 +85,7 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: true,
     hasBackups: true,
     hasSlices: false,
+    hasClassifiers: false,
     protocol: 7,
   },
   {
@@ -90,6 +97,19 @@ export const RELEASES: readonly Release[] = [
     hasCommunity: true,
     hasBackups: true,
     hasSlices: true,
+    hasClassifiers: false,
+    protocol: 7,
+  },
+  {
+    version: '0.7.0',
+    commit: '5d56dd77e',
+    hasPublicModules: false,
+    hasServices: true,
+    hasFeatureData: true,
+    hasCommunity: true,
+    hasBackups: true,
+    hasSlices: true,
+    hasClassifiers: true,
     protocol: 7,
   },
 ];

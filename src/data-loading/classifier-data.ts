@@ -1,4 +1,5 @@
 /** Opens the examples of a pretrained classifier. Each is tokenized or decoded when a batch needs it. */
+
 import path from 'node:path';
 import type { ExampleSet, Scaling } from '../data/examples.ts';
 import { isFolder } from '../data/images/listing.ts';
@@ -13,8 +14,7 @@ import {
 } from '../data/labeled/labeled-data.ts';
 import type { Labels } from '../data/labeled/labels.ts';
 import { type TextEncoding, textEncoderOf } from '../data/labeled/text-rows.ts';
-import { repeatedRowNotices } from '../data/repeated-rows.ts';
-import { classesIn, type NotedSplit, RowHashes, type SplitRule, splitByContent } from '../data/row-order.ts';
+import { type NotedSplit, RowHashes, type SplitRule, splitByInput } from '../data/row-order.ts';
 import { openTable } from '../data/tables/table-parts.ts';
 import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
@@ -49,7 +49,12 @@ export async function readLabeled(
       `The run reads a table, and ${files.join(', ')} is none.`,
       `Name a table with the columns ${[...input.columns, ...targets].join(', ')}.`,
     );
-  return readLabeledTable(await openTable(files, targets.slice(0, 1)), input, labels, imageCacheFolder());
+  return readLabeledTable(
+    await openTable(files, targets.slice(0, 1), labels.layout),
+    input,
+    labels,
+    imageCacheFolder(),
+  );
 }
 
 /**
@@ -73,14 +78,13 @@ export async function inputEncoderOf(
 
 export function splitLabeled(data: LabeledData, share: number, rule: SplitRule | undefined): NotedSplit {
   const hashes = new RowHashes(data.count);
+  for (let row = 0; row < data.count; row++) hashes.addText(row, data.contentOf(row));
+  const inputs = hashes.keys();
   const width = data.targets.length / data.count;
-  for (let row = 0; row < data.count; row++) {
-    hashes.addText(row, data.contentOf(row));
+  for (let row = 0; row < data.count; row++)
     for (let i = row * width; i < (row + 1) * width; i++) hashes.addNumber(row, Number(data.targets[i]));
-  }
-  const keys = hashes.keys();
-  const notices = repeatedRowNotices(keys, 'texts' in data.inputOf(0) ? 'rows' : 'images');
-  return { ...splitByContent(keys, { share, rule }, classesIn(data.targets)), notices };
+  const noun = 'texts' in data.inputOf(0) ? 'rows' : 'images';
+  return splitByInput({ noun, examples: hashes.keys(), inputs }, data.targets, { share, rule });
 }
 
 /** The set's targets are not scaled. @param share the fraction to hold out */

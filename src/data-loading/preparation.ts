@@ -103,8 +103,8 @@ export interface PreparedSource extends Omit<Reading, 'sources'> {
 }
 
 /** The split rule of a new run. */
-export const splitRuleFor = ({ inner }: Pick<Job, 'inner'>): SplitRule =>
-  inner.differentialPrivacy === undefined ? 'stratified' : 'independent';
+export const splitRuleFor = ({ inner, data }: Pick<Job, 'inner' | 'data'>): SplitRule =>
+  inner.differentialPrivacy !== undefined ? 'independent' : 'paths' in data ? 'stratified' : 'by-input';
 
 export const tokenizerOf = (preparation: TextPreparation): Tokenizer =>
   deferred.get(preparation) ?? parseTokenizer(preparation);

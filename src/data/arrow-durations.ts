@@ -4,6 +4,8 @@
  * Apache Arrow's `format` folder, which define the numbers below.
  */
 
+import type { TimeUnit } from './tables/layout.ts';
+
 const FIELD_NUMBERS = { header: 2, fields: 1, name: 0, typeTag: 2, type: 3, unit: 0 } as const;
 const DURATION_TAG = 18;
 const UNITS = ['s', 'ms', 'us', 'ns'] as const;
@@ -15,7 +17,7 @@ const DEFAULT_UNIT = 'ms';
  * @returns the unit of each top-level column of durations
  * @throws RangeError if the schema is damaged
  */
-export function durationUnits(base64: string): ReadonlyMap<string, string | undefined> {
+export function durationUnits(base64: string): ReadonlyMap<string, TimeUnit | undefined> {
   const bytes = Buffer.from(base64, 'base64');
   const follow = (at: number): number => at + bytes.readUInt32LE(at);
   /** The position of a table's field; NaN, which no read accepts, if the table omits it. */
@@ -26,7 +28,7 @@ export function durationUnits(base64: string): ReadonlyMap<string, string | unde
   // The message follows its length and, since Arrow 0.15, a marker.
   const message = follow(bytes.readInt32LE(0) === -1 ? 8 : 4);
   const columns = follow(field(follow(field(message, 'header')), 'fields'));
-  const units = new Map<string, string | undefined>();
+  const units = new Map<string, TimeUnit | undefined>();
   for (let i = 1; i <= bytes.readUInt32LE(columns); i++) {
     const column = follow(columns + 4 * i);
     if (bytes.readUInt8(field(column, 'typeTag')) !== DURATION_TAG) continue;

@@ -1,6 +1,8 @@
 /** Writes a Parquet row as JSON that keeps the types of its numbers and the order of its fields. */
+
 import type { SchemaTree } from 'hyparquet';
 import { floatText } from '../formats/exact-json.ts';
+import { shortestSingle } from '../formats/single-precision.ts';
 
 /** An empty field of the rows with tools, whose nulls may stand for omitted keys (`chat/tool-arguments.ts`). */
 export const PARQUET_FIELD = '(parquet)';
@@ -22,15 +24,6 @@ class JsonText {
 }
 
 export const JSON_PARSERS = { jsonFromBytes: (bytes: Uint8Array): unknown => bytes && new JsonText(bytes) };
-
-/** The fewest digits that identify a single-precision number, as NumPy prints it. */
-function shortestSingle(value: number): number {
-  for (let digits = 1; digits < 9; digits++) {
-    const short = Number(value.toPrecision(digits));
-    if (Math.fround(short) === value) return short;
-  }
-  return Number(value.toPrecision(9));
-}
 
 /**
  * @param row read with {@link JSON_PARSERS}

@@ -15,6 +15,7 @@ import { lazyPackage } from '../util/lazy-package.ts';
 import { durationUnits } from './arrow-durations.ts';
 import { DataError } from './data-keys.ts';
 import { JSON_PARSERS, rowJson } from './parquet-json.ts';
+import type { TimeUnit } from './tables/layout.ts';
 
 /** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
 
@@ -111,7 +112,9 @@ export async function rowGroupLines(
   const rowEnd = rowStart + Number(metadata.row_groups[index]!.num_rows);
   const options = { file, metadata, columns: [...columns], rowStart, rowEnd, compressors: boundedCompressors() };
   const schema = parquetSchema(metadata);
-  return (await parquetReadObjects({ ...options, parsers: JSON_PARSERS })).map((row) => `${rowJson(row, schema)}\n`);
+  return (await parquetReadObjects({ ...options, parsers: JSON_PARSERS })).map(
+    (row) => `${rowJson(row, schema, true)}\n`,
+  );
 }
 
 /** Reads column names and row count from the footer. @throws Error when the file is not Parquet */
@@ -122,17 +125,20 @@ export async function parquetShape(file: string): Promise<{ readonly columns: st
 }
 
 /** The columns of durations or times of day, which are read as plain numbers, with the unit of each. */
-export async function timeUnits(file: string): Promise<readonly (readonly [column: string, unit: string])[]> {
+export async function timeUnits(file: string): Promise<ReadonlyMap<string, TimeUnit>> {
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
   const arrowSchema = metadata.key_value_metadata?.find(({ key }) => key === 'ARROW:schema')?.value ?? '';
   const durations = orUndefined(() => durationUnits(arrowSchema));
-  return parquetSchema(metadata).children.flatMap(({ element: { name, logical_type: type, converted_type } }) => {
-    const unit = TIME_UNITS.get(type?.type === 'TIME' ? `TIME_${type.unit}` : converted_type) ?? durations?.get(name);
-    return unit === undefined ? [] : [[name, unit] as const];
-  });
+  const units = parquetSchema(metadata).children.flatMap(
+    ({ element: { name, logical_type: type, converted_type } }) => {
+      const unit = TIME_UNITS.get(type?.type === 'TIME' ? `TIME_${type.unit}` : converted_type) ?? durations?.get(name);
+      return unit === undefined ? [] : [[name, unit] as const];
+    },
+  );
+  return new Map(units);
 }
-const TIME_UNITS = new Map<string | undefined, string>(
-  Object.entries({ TIME_MILLIS: 'ms', TIME_MICROS: 'us', TIME_NANOS: 'ns' }),
+const TIME_UNITS = new Map<string | undefined, TimeUnit>(
+  Object.entries({ TIME_MILLIS: 'ms', TIME_MICROS: 'us', TIME_NANOS: 'ns' } as const),
 );
 
 /** The columns that hold single-precision numbers, at any depth. @throws Error when the file is not Parquet */

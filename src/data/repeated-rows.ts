@@ -1,4 +1,4 @@
-/** Warns of copies of rows, which a split puts on both sides, so that validation rewards memorizing them. */
+/** Finds copies of rows. On both sides of a split, they make validation reward memorizing them. */
 import { integer } from '../util/format.ts';
 
 /** Rows that have a copy, beyond those expected by chance, from which a warning is given. */
@@ -12,6 +12,28 @@ function countsOf(values: ArrayLike<number>): Uint32Array {
 }
 
 /**
+ * Each row's key if it has copies, and otherwise NaN. With few distinct values, unrelated rows of a table are often
+ * equal. New rows will be too, so they belong on both sides. So does an input that is too common to be held out.
+ *
+ * @param keys the hash of each row's input
+ * @param share the fraction of the rows to hold out
+ */
+export function copyGroups(
+  keys: Float64Array,
+  share: number,
+  columns?: () => Iterable<ArrayLike<number>>,
+): Float64Array {
+  const counts = countsOf(keys);
+  const chances =
+    columns !== undefined && counts.some((each) => each > 1) ? chancesOf(keys.length, columns()) : undefined;
+  const isCopy = (row: number): boolean =>
+    counts[row]! > 1 && counts[row]! <= share * keys.length && (chances?.[row] ?? 0) * keys.length < 1;
+  return keys.map((key, row) => (isCopy(row) ? key : Number.NaN));
+}
+
+/**
+ * For the rules that leave copies on both sides: DP-SGD's, and those of stored runs.
+ *
  * @param keys the hash of each row's content
  * @param columns for a table. With few distinct values, unrelated rows are often equal, which does no harm.
  */
@@ -29,9 +51,13 @@ export function repeatedRowNotices(
   ];
 }
 
-/** The expected number of rows that equal another one, if the columns were independent. */
-function repeatedByChance(count: number, columns: Iterable<ArrayLike<number>>): number {
+/** The expected number of rows that equal another one. */
+const repeatedByChance = (count: number, columns: Iterable<ArrayLike<number>>): number =>
+  chancesOf(count, columns).reduce((sum, chance) => sum + 1 - (1 - chance) ** (count - 1), 0);
+
+/** For each row, the probability that another row equals it, if the columns were independent. */
+function chancesOf(count: number, columns: Iterable<ArrayLike<number>>): Float64Array {
   const chances = new Float64Array(count).fill(1);
   for (const column of columns) for (const [row, equal] of countsOf(column).entries()) chances[row]! *= equal / count;
-  return chances.reduce((sum, chance) => sum + 1 - (1 - chance) ** (count - 1), 0);
+  return chances;
 }

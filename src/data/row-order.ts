@@ -4,17 +4,18 @@
  * again whenever it resumes, and every island derives the same one.
  */
 import { type ExampleSet, heldOutOfFirst, isHeldOut, splitExamples } from './examples.ts';
-import { repeatedRowNotices } from './repeated-rows.ts';
+import { copyGroups, repeatedRowNotices } from './repeated-rows.ts';
 
 /**
  * How a run chooses its validation rows. Runs without a rule hold out evenly spaced positions ({@link splitExamples}).
  *
  * - stratified: an exact share of the rows, and of each class.
+ * - by-input: stratified, but all copies of an example's input are on one side, whatever their targets.
  * - grouped: a share of the records, with all copies of a record on one side.
  * - independent: each row by its own hash. DP-SGD needs this: if one added row moved others between the splits,
  *   neighboring data sets would have training sets that differ in many rows.
  */
-export type SplitRule = 'stratified' | 'grouped' | 'independent';
+export type SplitRule = 'stratified' | 'by-input' | 'grouped' | 'independent';
 
 export interface SplitRequest {
   /** The fraction of the rows to hold out. */
@@ -102,11 +103,13 @@ function withCopiesApart(keys: Float64Array): Float64Array {
 /**
  * @param contentKeys from {@link RowHashes}
  * @param classOf a row's class, if rows have classes
+ * @param groups for `by-input`: a key that the copies of an input share, or NaN for a row that has none
  */
 export function splitByContent(
   contentKeys: Float64Array,
   { share, rule }: SplitRequest,
   classOf: (row: number) => number = () => 0,
+  groups?: Float64Array,
 ): Split {
   const count = contentKeys.length;
   if (rule === undefined) return splitExamples(count, share);
@@ -127,12 +130,37 @@ export function splitByContent(
   }
   const classes = Int32Array.from(keys, (_, row) => classOf(row));
   const rows = indexes(count).sort((a, b) => classes[a]! - classes[b]! || keys[a]! - keys[b]!);
+  const sides = new Map<number, boolean>();
+  let units = 0;
+  const isHeld = Array.from(rows, (row) => {
+    const group = groups?.[row] ?? Number.NaN;
+    const side = sides.get(group) ?? isHeldOut(units++, share);
+    if (!Number.isNaN(group)) sides.set(group, side);
+    return side;
+  });
   const part = (held: boolean): Uint32Array =>
     interleaved(
-      rows.filter((_, i) => isHeldOut(i, share) === held),
+      rows.filter((_, i) => isHeld[i] === held),
       classes,
     );
   return { training: part(false), validation: part(true) };
+}
+
+/** The content of a set of examples, from {@link RowHashes}. */
+export interface ExampleKeys {
+  readonly noun: 'rows' | 'images';
+  /** Of each input with its target. */
+  readonly examples: Float64Array;
+  readonly inputs: Float64Array;
+  /** The features of a table. */
+  readonly columns?: () => Iterable<ArrayLike<number>>;
+}
+
+export function splitByInput(keys: ExampleKeys, targets: ExampleSet['targets'], request: SplitRequest): NotedSplit {
+  const { noun, examples, inputs, columns } = keys;
+  const groups = request.rule === 'by-input' ? copyGroups(inputs, request.share, columns) : undefined;
+  const notices = groups === undefined ? repeatedRowNotices(examples, noun, columns?.()) : [];
+  return { ...splitByContent(examples, request, classesIn(targets), groups), notices };
 }
 
 /** The lowest keys whose copies fit into the share. If none fits, the key with the fewest copies. */
@@ -163,20 +191,22 @@ function interleaved(rows: Uint32Array, classes: Int32Array): Uint32Array {
 }
 
 /** The classes of a classification's targets; undefined for a regression. */
-export const classesIn = (targets: ExampleSet['targets']): ((row: number) => number) | undefined =>
+const classesIn = (targets: ExampleSet['targets']): ((row: number) => number) | undefined =>
   targets instanceof BigInt64Array ? (row) => Number(targets[row]) : undefined;
 
 /** Splits images by their labels and pixels, which must not be standardized yet. */
 export function splitImages({ count, features, targets }: ExampleSet, request: SplitRequest): NotedSplit {
   if (request.rule === undefined) return { ...splitExamples(count, request.share), notices: [] };
-  const hashes = new RowHashes(count);
+  const [hashes, inputs] = [new RowHashes(count), new RowHashes(count)];
   const size = features.length / count;
   for (let row = 0; row < count; row++) {
     hashes.addWord(row, Number(targets[row]));
-    for (let i = row * size; i < (row + 1) * size; i++) hashes.addWord(row, Math.round(255 * features[i]!));
+    for (let i = row * size; i < (row + 1) * size; i++) {
+      hashes.addWord(row, Math.round(255 * features[i]!));
+      inputs.addWord(row, Math.round(255 * features[i]!));
+    }
   }
-  const keys = hashes.keys();
-  return { ...splitByContent(keys, request, classesIn(targets)), notices: repeatedRowNotices(keys, 'images') };
+  return splitByInput({ noun: 'images', examples: hashes.keys(), inputs: inputs.keys() }, targets, request);
 }
 
 /** The keys of `count` items whose content is given as text. */

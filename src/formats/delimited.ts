@@ -2,7 +2,7 @@ import { CsvError, parse } from 'csv-parse/sync';
 import { HelioError } from '../util/errors.ts';
 import { isMissingNumber } from './cells.ts';
 import { numberReadings } from './numbers.ts';
-import { counted, type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
 import {
   checkTableMemory,
   checkTableSize,
@@ -14,12 +14,14 @@ import {
   type TableRecord,
   toRawTable,
 } from './raw-table.ts';
-import { rowsInsideQuotes, STRAY_QUOTE_REMEDY } from './stray-quotes.ts';
+import { refuseStrayQuotes } from './stray-quotes.ts';
 
 /** CSV (RFC 4180) and its relatives with semicolons, tabs, bars or runs of spaces. */
 
 /** Candidate separators. Ties go to the earlier one, because commas and spaces often occur inside cells. */
 const SEPARATORS = ['\t', ';', '|', ','] as const;
+/** For one column whose cells have commas without quotes. Text never holds this character. */
+const NO_SEPARATOR = '\0';
 const SAMPLE_CHARACTERS = 2 ** 16;
 
 /** @throws HelioError for a line past the limits, an unclosed quote, or what {@link toRawTable} refuses */
@@ -36,9 +38,10 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   const read = (standard: string): RawTable => {
     const separator = declared?.index === 0 ? declared[1]! : (options.separator ?? detectSeparator(standard, options));
     checkSize(standard, separator, options);
-    const { records, notices } = recordsOf(standard, separator, options.source);
-    const table = toRawTable(records, options, separator);
-    return { ...table, notices: [...notices, ...table.notices] };
+    const records = recordsOf(standard, separator, options.source);
+    if (options.acceptsStrayQuotes !== true) refuseStrayQuotes(records, separator, options.source);
+    for (const { cells } of records) for (let i = 0; i < cells.length; i++) cells[i] = cells[i]!.trim();
+    return toRawTable(records, options, separator);
   };
   const sample = text.slice(0, SAMPLE_CHARACTERS).trim();
   const quotedCells = /(?:^|[,;\t|]) ?"/m.test(sample) ? 0 : (sample.match(SINGLE_QUOTED)?.length ?? 0);
@@ -101,7 +104,9 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   const sample = end === -1 ? text : text.slice(0, end);
   const score = (separator: string): number => {
     if (!sample.includes(separator)) return 0;
-    const records = recordsOf(sample, separator, source, true).records.filter((record) => !isBlankRecord(record));
+    const records = recordsOf(sample, separator, source, true)
+      .map(({ line, cells }) => ({ line, cells: cells.map((cell) => cell.trim()) }))
+      .filter((record) => !isBlankRecord(record));
     // R's write.table gives the header no cell for the row names.
     if (separator === ' ' && sample[0] === '"' && /^\d+$/.test(String(records[1]?.cells[0]))) records.shift();
     const counts = new Map<number, number>();
@@ -118,6 +123,7 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   // In a one-column export with decimal commas (1,5), the comma is not a separator.
   const isNumber = (line: string): boolean => isMissingNumber(line) || numberReadings(line) !== undefined;
   if (isOneColumn && /^[^"\n]*,/m.test(sample) && sample.trim().split('\n').slice(1).every(isNumber)) return ';';
+  if (isOneColumn && best <= 1) return /^[^"\n]*,/m.test(text) ? NO_SEPARATOR : ',';
   if (best <= 0.5 && !isOneColumn && score(' ') >= 0.9) return ' ';
   if (best > 0.5 && best <= 1 && sample.includes('\t') && SEPARATORS[scores.indexOf(best)] === '\t') {
     // Columns that are aligned with spaces and a tab: the cells between the tabs are lists of numbers.
@@ -126,22 +132,18 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   return best === 0 ? ',' : SEPARATORS[scores.indexOf(best)]!;
 }
 
-interface Parsed {
-  readonly records: readonly TableRecord[];
-  readonly notices: readonly string[];
+interface TextRecord extends TableRecord {
+  readonly cells: string[];
 }
 
-/** @param isSample whether to stop early, and to return what was read before an error */
-function recordsOf(text: string, separator: string, source: Source, isSample = false): Parsed {
-  const records: TableRecord[] = [];
+/** The cells are not trimmed. @param isSample whether to stop early, and to return what was read before an error */
+function recordsOf(text: string, separator: string, source: Source, isSample = false): readonly TextRecord[] {
+  const records: TextRecord[] = [];
   let [line, cellCount] = [1, 0];
-  let [lostRows, firstSpan] = [0, ''];
   const add = (cells: string[], { lines }: { readonly lines: number }): null => {
     cellCount += cells.length;
     checkTableSize(isSample ? 0 : cells.length, cellCount, source);
-    records.push({ line, cells: cells.map((cell) => cell.trim()) });
-    if (lines > line) lostRows += rowsInsideQuotes(cells, separator);
-    if (lostRows > 0) firstSpan ||= `lines ${line} to ${lines}`;
+    records.push({ line, cells });
     line = lines + 1;
     return null;
   };
@@ -174,8 +176,7 @@ function recordsOf(text: string, separator: string, source: Source, isSample = f
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
   }
-  const notice = `May have lost ${counted(lostRows, 'row')}: a quoted cell spans ${firstSpan}, which look like rows of their own. ${STRAY_QUOTE_REMEDY}`;
-  return { records, notices: lostRows === 0 ? [] : [notice] };
+  return records;
 }
 
 /** One space between the cells of aligned columns. Quoted cells stay as they are. */

@@ -89,6 +89,8 @@ export interface NumberOptions {
   readonly decimalMark?: DecimalMark | undefined;
   /** Name of the setting for the decimal mark, such as "data.decimal", for messages. Absent if there is none. */
   readonly setting?: string;
+  /** Also refuses 89.800 beside 900, unless another column shows the decimal mark. */
+  readonly isStrict?: boolean | undefined;
 }
 
 export interface ParsedColumn {
@@ -136,7 +138,7 @@ const UNAMBIGUOUS = 'the table with commas between its cells, decimal points and
 function inferMark(
   cells: readonly unknown[],
   ambiguous: readonly number[],
-  { source, column, table, setting }: NumberOptions,
+  { source, column, table, setting, isStrict }: NumberOptions,
   notices: string[],
 ): DecimalMark {
   const digitsOf = (cell: unknown): string => (typeof cell === 'string' ? (undecorated(cell)?.digits ?? '') : '');
@@ -161,7 +163,7 @@ function inferMark(
   const fileMark = table?.decimalMark;
   const isStandard = table?.separator !== ';' && written === '.' && fileMark !== ',';
   // If the column mixes decimal points and commas, the file's usual mark cannot resolve an ambiguous cell.
-  if (!isMixed) {
+  if (!isMixed && !(isStrict && isStandard && looksGrouped && fileMark === undefined)) {
     if (isStandard) return looksGrouped ? assume('.') : '.';
     if (looksGrouped) return fileMark === other ? other : assume(fileMark ?? other);
     if (fileMark !== undefined) return fileMark === written ? written : assume(other);

@@ -45,6 +45,8 @@ export interface TableOptions {
   readonly hasHeader?: boolean | undefined;
   /** Whether a row may hold only its first cell, as in a list of names. It is then neither a note nor cut off. */
   readonly isSparse?: boolean | undefined;
+  /** Whether rows between two stray quotes become one cell, as they did when a stored run began. */
+  readonly acceptsStrayQuotes?: boolean | undefined;
   /** The separator of a text table. Detected by default. */
   readonly separator?: string | undefined;
   /** Memory that the cells may take. `table-file.ts` sets it from the size of the JavaScript heap. */

@@ -216,9 +216,8 @@ export class RunRegistry implements Runs {
     const keepAs = await Promise.resolve(cluster?.add(job.name)).finally(() => this.#registering.delete(job.name));
     const hosted = this.#newRun(job.name);
     hosted.rentsIslands = place === 'market';
-    const isOpen = place === undefined && tenantOfRun(job.name) === undefined;
     const opened = await this.#currentRun
-      .run(hosted, () => this.#open(hosted, { kind: 'job', job, dataFolder: '/', runs, keepAs }, isOpen))
+      .run(hosted, () => this.#open(hosted, { kind: 'job', job, dataFolder: '/', runs, keepAs }))
       .catch(async (error: unknown) => {
         // Roll back, so that an earlier run with this name is unchanged and the client can submit again.
         if (before === undefined) this.#runs.delete(job.name);
@@ -352,9 +351,9 @@ export class RunRegistry implements Runs {
     }
   }
 
-  #open({ reader }: RunSupervisor, origin: RunOrigin, isOpen = false): Promise<OpenedRun | AwaitedRun> {
+  #open({ reader }: RunSupervisor, origin: RunOrigin): Promise<OpenedRun | AwaitedRun> {
     if (this.#isClosing) return Promise.reject(cancelledError());
-    return openRun(origin, undefined, isOpen, preparerIn(reader));
+    return openRun(origin, undefined, preparerIn(reader));
   }
 
   #resume(run: string): Promise<void> {

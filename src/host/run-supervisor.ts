@@ -162,7 +162,7 @@ export class RunSupervisor {
   async #await(opened: AwaitedRun): Promise<void> {
     const { port, gatherS, waitsForIslands, emit, dashboard } = this.#options;
     const model = await AwaitedModel.begin(opened, port, waitsForIslands ? Number.POSITIVE_INFINITY : gatherS);
-    const { folder, keptAs, unlock, notices = [] } = opened;
+    const { folder, keptAs, unlock } = opened;
     this.#enter({ kind: 'awaiting', model });
     this.#sessionEnded = model.given.then(
       (prepared) => {
@@ -187,7 +187,6 @@ export class RunSupervisor {
       folder,
       keptAs: keptAs ?? null,
     });
-    for (const sentence of notices) emit(this.run, { kind: 'notice', sentence });
   }
 
   /**

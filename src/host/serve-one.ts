@@ -83,7 +83,7 @@ async function openWithWarnings(
   hasMergeWorkers: boolean,
 ): ReturnType<typeof openRun> {
   const origin = source.kind === 'file' ? { ...source, loaded: loadRun(source.loaded ?? source.file) } : source;
-  const opened = await openRun(origin, islands, hasLocalIslands !== true, undefined, hasMergeWorkers);
+  const opened = await openRun(origin, islands, undefined, hasMergeWorkers);
   if (origin.kind !== 'file') return opened;
   const { text } = origin.loaded;
   if ('awaits' in opened) {

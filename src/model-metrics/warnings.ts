@@ -41,7 +41,7 @@ function baselineWarnings(metrics: ClassificationMetrics): readonly string[] {
   const sample = won <= lost ? '' : ` on ${count(examples, 'example')}`;
   const ranks =
     auc !== null && auc >= USEFUL_AUC && classes.some(({ recall }) => recall !== null && recall < MIN_RECALL)
-      ? ` Its probabilities still rank the examples (AUC ${scoreText(auc)}): choose a threshold on them.`
+      ? ` Its probabilities still rank the examples (AUC ${scoreText(auc)}): train longer${classes.length === 2 ? ', or choose a threshold on them' : ''}.`
       : '';
   return [
     `The model's accuracy, ${shareText(accuracy)}, is ${verdict} the majority baseline${sample}: always predicting ${quoted(baseline.class)} gives ${shareText(baseline.accuracy)}.${ranks}`,

@@ -11,7 +11,7 @@ import { isLanguage } from '../ml/models/model.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { openTrainedModel, requireRunnableModel } from '../run/checkpoints/trained-model.ts';
-import { modelWarnings } from '../run-folder/model-checks.ts';
+import { checkModel } from '../run-folder/model-checks.ts';
 import { readPreparationFile } from '../run-folder/preparation-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
@@ -43,7 +43,7 @@ export async function predictFiles(
     const predictions = await (preparation.kind === 'images' || (preparation.kind === 'classifier' && !isTable)
       ? predictImages(files, preparation, predictor)
       : predictRows(files, preparation, predictor));
-    const warnings = await modelWarnings(folder);
+    const warnings = await checkModel(folder);
     return withoutOverflows({ ...predictions, notices: [...warnings, ...notices, ...predictions.notices] });
   } finally {
     await predictor.release();

@@ -2,7 +2,7 @@
  * Checks that a run folder holds the model that its summary describes. Safetensors files have no checksum, so the
  * summary has theirs: it is rewritten whenever the weights are, also by earlier versions, and archives include it.
  */
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../util/errors.ts';
 import { fileSha256Hex } from '../util/file-hash.ts';
@@ -40,12 +40,45 @@ export async function weightChecksums(
   return checksums;
 }
 
+/** By file. A host would otherwise read a whole model for each request. */
+const checked = new Map<string, { readonly stamp: string; readonly checksum: Promise<string> }>();
+
+function currentChecksum(file: string): Promise<string> {
+  const { ino, size, ctimeNs } = statSync(file, { bigint: true });
+  const stamp = [ino, size, ctimeNs].join();
+  if (checked.get(file)?.stamp !== stamp) {
+    const checksum = fileSha256Hex(file);
+    checked.set(file, { stamp, checksum });
+    checksum.catch(() => checked.delete(file));
+  }
+  return checked.get(file)!.checksum;
+}
+
 /**
- * Warnings to show before a run's model is used. Reads all of its weights. Changed weights are not an error,
- * because the user may have edited them on purpose.
+ * Reads all weights of a run. Any other folder passes.
+ * @throws HelioError HELIO-3001 if they are not those that the run saved
  */
-export async function modelWarnings(folder: string): Promise<readonly string[]> {
+export async function refuseChangedWeights(folder: string): Promise<void> {
   // A hosted run writes its new weights before its new summary.
+  if (!isRunFolder(folder) || isHosted(folder)) return;
+  const summary = unlessDamaged(() => readStoredSummary(folder));
+  if (summary?.weightsSha256 === undefined) return;
+  for (const name of weightPaths(folder))
+    if ((await currentChecksum(path.join(folder, name))) !== summary.weightsSha256[name])
+      throw new HelioError(
+        'HELIO-3001',
+        `${path.join(path.basename(folder), name)} does not match its checksum: it was damaged or replaced.`,
+        `${repairText(folder, summary.status === 'finished')} If you edited it, remove weightsSha256 from summary.json.`,
+      );
+}
+
+/**
+ * Checks a run's model before it is used.
+ * @returns warnings
+ * @throws HelioError HELIO-3001 if its weights have changed, HELIO-1006 if they were never trained
+ */
+export async function checkModel(folder: string): Promise<readonly string[]> {
+  await refuseChangedWeights(folder);
   if (!isRunFolder(folder) || isHosted(folder)) return [];
   const warnings: string[] = [];
   const summary = ifDamaged(
@@ -61,14 +94,10 @@ export async function modelWarnings(folder: string): Promise<readonly string[]> 
       `This model is from a run that failed. For the reason: \`heliotrope status ${runArgument(folder)}\`.`,
     );
   if (summary?.status === 'interrupted' && summary.steps === 0)
-    warnings.push(
-      `This model has its initial weights, because the run was interrupted. To train it: \`heliotrope train --resume ${runArgument(folder)}\`.`,
-    );
-  const saved = summary?.weightsSha256;
-  const current = saved === undefined ? {} : await weightChecksums(folder);
-  for (const name of Object.keys(current).filter((each) => current[each] !== saved?.[each]))
-    warnings.push(
-      `${path.join(folder, name)} does not match its checksum: it was damaged or replaced, and the run's figures do not describe it. ${repairText(folder, summary?.status === 'finished')}`,
+    throw new HelioError(
+      'HELIO-1006',
+      `${path.basename(folder)} has no trained model, because the run was interrupted before its first merge.`,
+      `Train it: \`heliotrope train --resume ${runArgument(folder)}\`.`,
     );
   return warnings.map((warning) => sanitized(warning, 2_000));
 }

@@ -10,7 +10,7 @@ const columns = z.array(z.object({ name: z.string(), kind: z.string() }));
 const scaling = z.object({ mean: z.array(z.number()), deviation: z.array(z.number()) });
 const sha256 = z.string().regex(/^[0-9a-f]{64}$/);
 const common = {
-  split: z.enum(['stratified', 'grouped', 'independent']).optional(),
+  split: z.enum(['stratified', 'by-input', 'grouped', 'independent']).optional(),
   trainingSha256: sha256.optional(),
   validationSha256: sha256.optional(),
 };

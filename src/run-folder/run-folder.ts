@@ -12,6 +12,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { makeFolder } from '../util/files.ts';
 import { isDeviceName, renamePath, unlockBeforeMove } from '../util/platform/files.ts';
+import { moveBaseLinks } from './base-links.ts';
 import { holdsOtherFiles, holdsRunOrModel } from './folder-contents.ts';
 import { lockFolder, lockRun } from './run-lock.ts';
 import { separateSecrets } from './run-secrets.ts';
@@ -40,6 +41,7 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
   try {
     const keptAs = existsSync(folder) ? moveAside(folder, keepAs) : undefined;
     mkdirSync(folder);
+    moveBaseLinks(folder, undefined);
     const unlock = lockRun(folder);
     try {
       separateSecrets(folder);
@@ -95,6 +97,7 @@ export function moveAside(folder: string, keepAs?: string): string {
     const keptAs = keepAs === undefined ? `${folder}-${number}` : path.join(path.dirname(folder), keepAs);
     unlockBeforeMove(unlock);
     renamePath(folder, keptAs);
+    moveBaseLinks(folder, keptAs);
     return keptAs;
   } finally {
     unlock();

@@ -57,20 +57,16 @@ interface Reference {
   readonly textFor: (moved: string) => string;
 }
 
-interface ReplacedRunFolder extends NewRunFolder {
-  readonly notices: readonly string[];
-}
-
 /**
  * Like {@link createRunFolder}. Runs that were trained on the earlier run of this name follow it to its new name.
  * @throws HelioError HELIO-1005 if one of them is being trained, because it holds the old path in memory
  */
-export function replaceRunFolder(runs: string, name: string, keepAs?: string): ReplacedRunFolder {
+export function replaceRunFolder(runs: string, name: string, keepAs?: string): NewRunFolder {
   const folder = path.resolve(runs, name);
   const others = isRunFolder(folder) ? listRuns(runs).filter((other) => other !== name) : [];
   const references = others.flatMap((other) => referencesOf(path.resolve(runs, other), folder));
   const made = createRunFolder(runs, name, keepAs);
-  if (made.keptAs === undefined) return { ...made, notices: [] };
+  if (made.keptAs === undefined) return made;
   for (const { file, textFor } of references)
     try {
       writeFileAtomic(file, textFor(path.resolve(made.keptAs)), statSync(file).mode & 0o777);
@@ -78,12 +74,7 @@ export function replaceRunFolder(runs: string, name: string, keepAs?: string): R
       made.unlock();
       throw explainSystemError(error, `record in ${file} that its base is now ${made.keptAs}`);
     }
-  const adapted = references.filter(({ file }) => path.basename(file) === ADAPTER_CONFIG);
-  const notices = [...new Set(adapted.map(({ file }) => path.relative(runs, file).split(path.sep)[0]))].map(
-    (run) =>
-      `the base of the run ${run} is now the run ${path.basename(made.keptAs!)}. Copies of its adapter elsewhere, such as in an output_dir, name the old folder and would load onto the wrong weights: export them again with --format peft`,
-  );
-  return { ...made, notices };
+  return made;
 }
 
 /** The files of `run` that name paths inside `base`. @throws HelioError HELIO-1005 if they cannot be changed now */

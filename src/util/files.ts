@@ -1,5 +1,7 @@
 import {
   closeSync,
+  constants,
+  copyFileSync,
   existsSync,
   fsync,
   fsyncSync,
@@ -73,6 +75,19 @@ export function writeFileAtomic(file: string, content: string | Uint8Array, mode
 /** Like {@link writeFileAtomic}, one piece at a time. If the iterator throws, no file is left behind. */
 export function writePiecesAtomic(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
   writeNow(writingPieces(file, pieces, mode));
+}
+
+/** Like {@link writeFileAtomic}, with the content of the file `source`. */
+export function copyFileAtomic(source: string, file: string): void {
+  const temporary = `${file}.${process.pid}.tmp`;
+  try {
+    requireReplaceable(file);
+    copyFileSync(source, temporary, constants.COPYFILE_FICLONE);
+    renamePath(temporary, file);
+  } catch (error) {
+    rmSync(temporary, { force: true });
+    throw explainSystemError(error, `write ${file}`);
+  }
 }
 
 /** The bytes so far in the temporary file that becomes `file`. */

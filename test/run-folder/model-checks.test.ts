@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { modelWarnings, refuseDamagedWeights, weightChecksums } from '../../src/run-folder/model-checks.ts';
+import { checkModel, refuseDamagedWeights, weightChecksums } from '../../src/run-folder/model-checks.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
 import { writeWithChecksums } from '../../src/run-folder/written-checksums.ts';
 import { writingPieces } from '../../src/util/files.ts';
@@ -28,9 +28,9 @@ function endedRun(summary: object = { weightsSha256 }) {
 
 it.each(FILES)('warns if %s changes and keeps its size', async (name) => {
   const { folder, write } = endedRun();
-  expect([await weightChecksums(folder), await modelWarnings(folder)]).toEqual([weightsSha256, []]);
+  expect([await weightChecksums(folder), await checkModel(folder)]).toEqual([weightsSha256, []]);
   write(name, 'abd');
-  expect(await modelWarnings(folder)).toEqual([expect.stringContaining(`${path.join(folder, name)} does not match`)]);
+  expect(await checkModel(folder)).toEqual([expect.stringContaining(`${path.join(folder, name)} does not match`)]);
 });
 
 it('hashes large files while they are written, and the others afterwards', async () => {
@@ -48,25 +48,25 @@ it('hashes large files while they are written, and the others afterwards', async
 });
 
 it("accepts a release's summary, which has no checksums", async () => {
-  expect(await modelWarnings(endedRun({}).folder)).toEqual([]);
+  expect(await checkModel(endedRun({}).folder)).toEqual([]);
 });
 
 it('accepts the new weights of a run that is still writing its outputs', async () => {
   const { folder, write } = endedRun();
   onTestFinished(lockRun(folder));
   write(FILES[0]!, 'abd');
-  expect(await modelWarnings(folder)).toEqual([]);
+  expect(await checkModel(folder)).toEqual([]);
 });
 
 it('warns of a failed run, and of a damaged summary', async () => {
   const { folder, write } = endedRun({ status: 'failed' });
-  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('a run that failed')]);
+  expect(await checkModel(folder)).toEqual([expect.stringContaining('a run that failed')]);
   write('summary.json', '');
-  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
+  expect(await checkModel(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
 });
 
 it('warns of an interrupted run only if its model has no trained step', async () => {
-  const warningsAt = (steps: number) => modelWarnings(endedRun({ status: 'interrupted', steps }).folder);
+  const warningsAt = (steps: number) => checkModel(endedRun({ status: 'interrupted', steps }).folder);
   expect(await warningsAt(0)).toEqual([expect.stringContaining('has its initial weights')]);
   expect(await warningsAt(1)).toEqual([]);
 });
@@ -74,9 +74,9 @@ it('warns of an interrupted run only if its model has no trained step', async ()
 it('warns of a missing summary in a run, but not in a shared result', async () => {
   const { folder, write } = endedRun();
   rmSync(path.join(folder, 'summary.json'));
-  expect(await modelWarnings(folder)).toEqual([]);
+  expect(await checkModel(folder)).toEqual([]);
   write('run.id', '0123456789abcdef');
-  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('has no summary.json')]);
+  expect(await checkModel(folder)).toEqual([expect.stringContaining('has no summary.json')]);
 });
 
 it('the error for an empty weight file says how to write it again', () => {
@@ -95,5 +95,5 @@ it('the error for an empty weight file says how to write it again', () => {
 it('says that a resume trains further, and names a run outside runs/ by its path', async () => {
   const { folder, write } = endedRun({ weightsSha256, status: 'interrupted' });
   write(FILES[0]!, 'abd');
-  expect((await modelWarnings(folder))[0]).toContain(`remaining steps with \`heliotrope train --resume ${folder}\``);
+  expect((await checkModel(folder))[0]).toContain(`remaining steps with \`heliotrope train --resume ${folder}\``);
 });

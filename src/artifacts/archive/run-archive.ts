@@ -31,7 +31,7 @@ import { isGenuine } from '../../protocol/receipts.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
-import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';
+import { refuseChangedWeights, refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
@@ -198,6 +198,7 @@ export async function writeRunArchive(
   refuseIfHosted(folder);
   const job = storedJobOf(folder);
   refuseDamagedWeights(folder);
+  await refuseChangedWeights(folder);
   for (const name of readdirSync(folder))
     if (isModelFile(name) || name === 'preparation.json') refuseTruncated(path.join(folder, name));
   // Renamed runs keep their name in run.yaml, and their archives must not replace each other.
@@ -261,8 +262,6 @@ export interface ImportedRun {
   readonly folder: string;
   /** New path of an earlier run with the same name, which was renamed to make room. */
   readonly keptAs: string | undefined;
-  /** What that rename means for runs that build on it. */
-  readonly notices?: readonly string[];
   /** Whether the archive has the host's keys, imported or not. */
   readonly hasKeys: boolean;
   readonly skippedFiles: number;
@@ -293,14 +292,13 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     const damagedReceipts = asHost ? await countDamagedReceipts(unpacked) : undefined;
     refuseOtherFiles(path.join(runs, job.name));
     const made = replaceRunFolder(runs, job.name);
-    const { folder, keptAs, notices } = made;
+    const { folder, keptAs } = made;
     unlock = made.unlock;
     await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost });
     return {
       run: job.name,
       folder,
       keptAs,
-      notices,
       hasKeys,
       skippedFiles: others,
       damagedReceipts,

@@ -39,7 +39,7 @@ import {
 } from '../../run/evaluation/evaluation-text.ts';
 import { WITHHELD } from '../../run/prepare/shared-job.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -88,7 +88,7 @@ export async function evaluateModel(
 ): Promise<ModelEvaluation> {
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
-  for (const warning of await modelWarnings(folder)) notify(warning);
+  for (const warning of await checkModel(folder)) notify(warning);
   const opened = openTrainedModel(folder);
   try {
     const { model } = opened;

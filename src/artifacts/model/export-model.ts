@@ -1,4 +1,4 @@
-import { copyFileSync, existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { checkAdapterBase, requireSameBase } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
@@ -29,13 +29,14 @@ import {
   withTrainedContext,
 } from '../../run/checkpoints/trained-model.ts';
 import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
+import { lastingPathOf } from '../../run-folder/base-links.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { writeModelfile } from '../../run-folder/modelfile-path.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
+import { copyFileAtomic, makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
 import {
   removeEarlierAdapter,
   removeEarlierFiles,
@@ -59,7 +60,7 @@ export function copyExternal(folder: string, out: string | undefined): string {
   requireReplaceable(folder, place);
   makeFolder(place);
   const names = readdirSync(folder).filter(isModelFile);
-  for (const name of names) copyFileSync(path.join(folder, name), path.join(place, name));
+  for (const name of names) copyFileAtomic(path.join(folder, name), path.join(place, name));
   // Other runs may have saved only some tensors, which need the model that is already there.
   if (names.includes('config.json') && !names.includes(ADAPTER_CONFIG)) removeEarlierFiles(place, names);
   return place;
@@ -77,7 +78,7 @@ function copyExternalAdapter(folder: string, out: string | undefined): string {
   const place = path.resolve(out ?? path.join(folder, 'adapter'));
   makeFolder(place);
   const tokenizer = TOKENIZER_FILES.filter((name) => existsSync(path.join(folder, name)));
-  for (const name of [...files, ...tokenizer]) copyFileSync(path.join(folder, name), path.join(place, name));
+  for (const name of [...files, ...tokenizer]) copyFileAtomic(path.join(folder, name), path.join(place, name));
   return place;
 }
 
@@ -230,7 +231,11 @@ function writePeft(folder: string, out: string | undefined, notify: (notice: str
       .flat()
       .filter((each) => names.some((name) => name.includes(`.${String(each)}.lora_`)));
     if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors, metadata);
-    const config = { ...json, ...reference, target_modules: targets };
+    const config: Record<string, unknown> = { ...json, ...reference, target_modules: targets };
+    const below = String(config.base_model_name_or_path);
+    // The run's own copy is rewritten when its base is renamed.
+    if (target !== path.resolve(adapter) && path.isAbsolute(below))
+      config.base_model_name_or_path = lastingPathOf(below);
     writeFileAtomic(path.join(target, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
     writeTokenizerFiles(target, exportedTokenizer(folder));
   } finally {

@@ -1,7 +1,6 @@
 import path from 'node:path';
 import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
 import { RECEIPTS_FILE } from '../../report/receipts-file.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { count } from '../../util/format.ts';
@@ -17,7 +16,6 @@ export interface ImportOptions {
 export async function exportRun(name: string, options: ExportOptions, context: CommandContext): Promise<number> {
   const folder = findRun(context.runs, name);
   const { run, file } = await writeRunArchive(folder, options);
-  for (const warning of await modelWarnings(folder)) tell(warning);
   if (context.json) printJson({ run, file });
   else
     print(
@@ -30,7 +28,6 @@ export async function importRun(file: string, options: ImportOptions, context: C
   const withKeys = options.withKeys === true;
   const imported = await importRunArchive(file, context.runs, withKeys);
   const { run, folder, keptAs, hasKeys, skippedFiles, damagedReceipts = 0, reads } = imported;
-  for (const notice of imported.notices ?? []) tell(notice);
   if (damagedReceipts > 0)
     tell(
       `Could not import ${count(damagedReceipts, 'damaged line')} of receipts, kept in ${path.relative('', path.join(folder, RECEIPTS_FILE))}. Export the run again to get all its receipts.`,

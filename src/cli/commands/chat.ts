@@ -6,7 +6,7 @@ import { modelSampling } from '../../host/inference/model-sampling.ts';
 import type { LocalModel } from '../../host/openai/local-server.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { isRunFolder } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
@@ -91,7 +91,7 @@ async function findChatModel(run: string, { runs }: CommandContext): Promise<Loc
       `Use \`heliotrope sample ${shellWord(run)} --prompt TEXT\`, or fine-tune it on conversations with tokenizer.chatTemplate.`,
     );
   requireEngineFor(model);
-  for (const notice of [...notices, ...(await modelWarnings(folder))]) tell(sanitized(notice, 2_000));
+  for (const notice of [...notices, ...(await checkModel(folder))]) tell(sanitized(notice, 2_000));
   const { unsupported } = modelSampling(folder);
   if (unsupported.length > 0) tell(`Not applied from the model's generation_config.json: ${unsupported.join(', ')}.`);
   return { id: isRunFolder(folder) ? path.basename(folder) : run, folder };

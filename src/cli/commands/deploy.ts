@@ -1,6 +1,6 @@
-import { writeFileSync } from 'node:fs';
 import { type Command, Option } from 'commander';
-import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { HelioError } from '../../util/errors.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { JSON_OPTION, like, number, whole } from '../common/arguments.ts';
 import { type CommandCallbacks, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { akashSdl } from '../deploy/akash.ts';
@@ -64,7 +64,7 @@ export function deploy(
   };
   validateType(island);
   const file = render(kind, island, options);
-  if (options.out !== undefined) save(options.out, file);
+  if (options.out !== undefined) writeFileAtomic(options.out, file);
   if (context.json) printJson({ kind, name, island: startsFullIsland(island) ? 'full' : 'python', file });
   // Not `print`, which would rewrite the `heliotrope` commands in the file.
   else if (options.out === undefined) process.stdout.write(file);
@@ -78,14 +78,6 @@ export function deploy(
         : clusterInstructions(options),
   );
   return 0;
-}
-
-function save(out: string, file: string): void {
-  try {
-    writeFileSync(out, file);
-  } catch (error) {
-    throw explainSystemError(error, `write ${out}`);
-  }
 }
 
 /** @throws HelioError HELIO-1006 if the arguments contain an invitation or are invalid for the built-in loop */

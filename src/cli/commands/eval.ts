@@ -16,7 +16,7 @@ import { scoreText, taskSetupText } from '../../report/task-text.ts';
 import type { PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
 import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -87,7 +87,7 @@ export async function evaluate(run: string, options: EvalCommandOptions, context
 
 async function compare(run: string, data: readonly string[], context: CommandContext): Promise<number> {
   const folder = await findModel(context.runs, run);
-  for (const warning of await modelWarnings(folder)) tell(warning);
+  for (const warning of await checkModel(folder)) tell(warning);
   exitOnSignals();
   const comparison = await compareWithLocal(folder, data, { notify: (notice) => tell(sanitized(notice, 2_000)) });
   if (context.json) printJson({ run: folder, ...comparison });

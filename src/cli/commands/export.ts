@@ -11,7 +11,7 @@ import { readConfigFile } from '../../ml/models/config-file.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -61,7 +61,7 @@ export async function exportModel(
     );
   const target = options.push === undefined ? undefined : uploadTarget(options.push, context.environment);
   const folder = await findModel(context.runs, run);
-  for (const warning of await modelWarnings(folder)) tell(warning);
+  for (const warning of await checkModel(folder)) tell(warning);
   const partial = whyPartial(folder);
   if (partial !== undefined) tell(partial);
   if (options.saveModel !== undefined) {

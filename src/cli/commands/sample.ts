@@ -13,7 +13,7 @@ import { quantizationFor } from '../../host/inference/quantization.ts';
 import { generateText, promptIds } from '../../ml/inference/generate.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { readSummary } from '../../run-folder/summary-file.ts';
 import { modelText, plain, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
@@ -86,7 +86,7 @@ export async function sample(
   const defaults = Object.entries(runDefaultsOf(folder, asked.prompt !== undefined)).filter(([name]) => !isGiven(name));
   const options: SampleCommandOptions = { ...asked, ...Object.fromEntries(defaults) };
   for (const notice of notices ?? []) tell(sanitized(notice, 2_000));
-  for (const warning of await modelWarnings(folder)) tell(warning);
+  for (const warning of await checkModel(folder)) tell(warning);
   const threads = availableParallelism();
   const prompt = options.prompt ?? promptOf(folder);
   const { expected, system } = options.prompt === undefined ? recordOf(folder, prompt) : {};

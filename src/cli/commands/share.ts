@@ -7,7 +7,7 @@ import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { EARLIER_MODEL } from '../../protocol/result.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
-import { modelWarnings, refuseDamagedWeights } from '../../run-folder/model-checks.ts';
+import { checkModel, refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
@@ -38,7 +38,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   refuseIfHosted(folder);
   refuseDamagedWeights(folder);
   for (const each of files) if ('file' in each) refuseTruncated(each.file);
-  for (const warning of await modelWarnings(folder)) tell(warning);
+  for (const warning of await checkModel(folder)) tell(warning);
   const columns = categoryColumns(folder);
   const out = newFolder(options.out ?? `${storedJobOf(folder).name}-result`);
   // A link to an empty folder, such as one on another drive, is filled and not replaced.

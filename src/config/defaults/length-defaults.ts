@@ -1,10 +1,12 @@
 /** The length of a run. One that follows from the data is the work of all islands together. */
+
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { DEFAULT_STEPS, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { because, type Choice, type Choices } from './choice.ts';
+import { trainsClassifier } from './classifier-defaults.ts';
 import type { DataFacts, Facts } from './facts.ts';
 import { isFineTune } from './fine-tune-defaults.ts';
 
@@ -13,6 +15,9 @@ export const DEFAULT_EPOCHS = 3;
 const MAX_REPEATED_TOKENS = 90e6;
 /** A streamed data set may be a whole web crawl, so its default epoch is cut at this many steps. */
 const MAX_STREAMED_STEPS = 10_000;
+/** A classifier's head starts from random weights, which three epochs of a small data set barely move. */
+const MIN_CLASSIFIER_STEPS = 200;
+const MAX_CLASSIFIER_EPOCHS = 30;
 
 type Amounts = Pick<DataFacts, 'targets'>;
 
@@ -71,13 +76,31 @@ export function lengthDefaults(
     return [
       stopAt('another stop condition ends the run', { steps: epochs === undefined ? stop.steps : DEFAULT_STEPS }),
     ];
-  if (data === undefined || !isFineTune(file) || file.data?.private || limit !== undefined) return [];
-
-  const passes = data.isStreamed ? 1 : Math.max(1, Math.min(DEFAULT_EPOCHS, MAX_REPEATED_TOKENS / data.training));
-  const { steps, totalSteps } = lengthOf(file, data, passes, data.isStreamed ? MAX_STREAMED_STEPS : Infinity);
+  if (data === undefined || file.data?.private || limit !== undefined || (hasBegun && !isFineTune(file))) return [];
+  const usual = defaultEpochs(file, data);
+  if (usual === undefined) return [];
+  const { steps, totalSteps } = lengthOf(file, data, usual.epochs, data.isStreamed ? MAX_STREAMED_STEPS : Infinity);
   if (Object(written.stop).steps !== undefined && stop.steps !== steps) return [];
-  const reason = data.isStreamed
-    ? `one epoch of streamed data, or ${integer(MAX_STREAMED_STEPS)} steps if that is less`
-    : `${DEFAULT_EPOCHS} epochs, or ${MAX_REPEATED_TOKENS / 1e6} million tokens if that is less, but at least one epoch`;
-  return [stopAt(reason, { steps, totalSteps: Math.min(totalSteps, steps * islands) })];
+  return [stopAt(usual.reason, { steps, totalSteps: Math.min(totalSteps, steps * islands) })];
+}
+
+/** @returns undefined if the run has the general default of `stop.steps` */
+function defaultEpochs(file: RunFile, data: DataFacts): { epochs: number; reason: string } | undefined {
+  const epochSteps = stepsPerEpoch(file, data);
+  if (!isFineTune(file)) {
+    const isLarge = file.data !== undefined && !('paths' in file.data) && epochSteps > DEFAULT_STEPS;
+    return isLarge ? { epochs: 1, reason: 'one epoch, so that every example is read' } : undefined;
+  }
+  if (data.isStreamed)
+    return { epochs: 1, reason: `one epoch of streamed data, or ${integer(MAX_STREAMED_STEPS)} steps if that is less` };
+  const needed = Math.min(MAX_CLASSIFIER_EPOCHS, MIN_CLASSIFIER_STEPS / (epochSteps * file.islands));
+  if (trainsClassifier(file) && needed > DEFAULT_EPOCHS)
+    return {
+      epochs: needed,
+      reason: `${MIN_CLASSIFIER_STEPS} steps, or ${MAX_CLASSIFIER_EPOCHS} epochs if that is less, to learn a new head`,
+    };
+  return {
+    epochs: Math.max(1, Math.min(DEFAULT_EPOCHS, MAX_REPEATED_TOKENS / data.training)),
+    reason: `${DEFAULT_EPOCHS} epochs, or ${MAX_REPEATED_TOKENS / 1e6} million tokens if that is less, but at least one epoch`,
+  };
 }

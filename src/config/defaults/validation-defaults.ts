@@ -63,14 +63,18 @@ const ENOUGH_VALIDATIONS = 100;
 
 /** Sites validate on different data from one time to the next, and ε does not cover a choice by validation loss. */
 const ranksModels = (file: RunFile, { data, hasBegun }: Facts): boolean =>
-  data !== undefined && !hasBegun && isFineTune(file) && !isPrivate(file) && hasValidationData(file as Job);
+  data !== undefined &&
+  !hasBegun &&
+  (file.rl ?? file.model.personal) === undefined &&
+  !isPrivate(file) &&
+  hasValidationData(file as Job);
 
 /** The steps of an epoch, and those between two validations with which a fine-tune finds its best model. */
 export function fineTunePace(file: RunFile, innerSteps: number, facts: Facts) {
   const { steps, patience, loss, totalSteps } = file.stop;
   // These settings count or wait for validations. In a run of explicit steps, another interval would change them.
   const countsValidations = totalSteps === undefined && (patience ?? loss) !== undefined;
-  if (!ranksModels(file, facts) || countsValidations || isEndless(steps)) return undefined;
+  if (!isFineTune(file) || !ranksModels(file, facts) || countsValidations || isEndless(steps)) return undefined;
   const epoch = stepsPerEpoch(file, facts.data!);
   const { tokens } = file.evaluation;
   const rows = trainsClassifier(file) ? Math.min(tokens, facts.data!.validation) : tokens / file.context!;
@@ -110,7 +114,7 @@ export function validationDefaults(
   const used = facts.data ? validationIntervalOf({ ...job, evaluation, checkpoints }, facts.data.validation) : min;
   const paced = pace ? 'about once per epoch, and more often on large data' : usualReason;
   return [
-    ranksModels(file, facts) && because('a fine-tune may overfit before it ends', 'checkpoints', { keepBest: true }),
+    ranksModels(file, facts) && because('a model may overfit before it ends', 'checkpoints', { keepBest: true }),
     ...intervalsOf('evaluation', used, used > min ? 'keeps validation within evaluation.maxTimeShare' : paced),
     ...intervalsOf('checkpoints', usual(DEFAULT_MERGE_INTERVALS.checkpoints), usualReason),
   ];
@@ -125,14 +129,14 @@ const MIN_VALIDATIONS = 6;
 
 /**
  * The merges between two validations: `evaluation.everyMerges`, or more to stay within `evaluation.maxTimeShare`.
- * Runs that rank or stop by their validations keep the shorter interval, until their rounds follow measured times.
+ * Fine-tunes that rank and runs that stop by their validations keep the shorter interval, until their rounds follow measured times.
  *
  * @param heldOut the validation data's tokens or examples
  */
 export function validationIntervalOf(job: Job, heldOut: number): number {
   const { everyMerges, maxTimeShare, tokens } = job.evaluation;
   const { steps, patience, loss } = job.stop;
-  const decides = job.checkpoints.keepBest === true || (patience ?? loss) !== undefined;
+  const decides = (job.checkpoints.keepBest === true && isFineTune(job)) || (patience ?? loss) !== undefined;
   if (maxTimeShare === undefined || decides || job.data.private) return everyMerges;
   const perStep = job.islands * job.batch * ('paths' in job.data ? job.context : 1);
   const length = Math.min(isEndless(steps) ? Infinity : steps, Math.ceil((job.stop.tokens ?? Infinity) / perStep));

@@ -14,11 +14,14 @@ interface Run {
   readonly preparation: string;
 }
 
+const NEEDED: Readonly<Record<string, string>> = { grouped: 'grouped-split', 'by-input': 'input-split' };
+
 function lacksRule({ job, preparation }: Run, capabilities: readonly string[]): boolean {
-  if (capabilities.includes('grouped-split') || runKindOf(job).name === 'rl' || !preparation.includes('"split"'))
-    return false;
+  if (runKindOf(job).name === 'rl' || !preparation.includes('"split"')) return false;
+  // The preparation of text is large, because it has the tokenizer.
+  if ('paths' in job.data && capabilities.includes('grouped-split')) return false;
   const { split } = JSON.parse(preparation) as { readonly split?: string };
-  return split === 'grouped' || (split !== undefined && !capabilities.includes('content-split'));
+  return split !== undefined && !capabilities.includes(NEEDED[split] ?? 'content-split');
 }
 
 /** @throws HelioError HELIO-4006 if an older island would read the run's files from a shared disk */

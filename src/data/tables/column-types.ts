@@ -57,6 +57,7 @@ export function typeColumn(
   const date = declared === 'date' || isShortDate || (!isNumbers && !isClock && mostly(isDate));
   if (!isNumbers && !date && !isClock && unit === undefined && declared === undefined) return { kind: 'text' };
   const symbol = isNumbers ? sample.map(symbolOf).find(Boolean) : undefined;
+  const timeUnit = parts.map((part) => part.timeUnit?.(name)).find(Boolean);
   const column: NumberColumn = {
     name,
     kind: 'number',
@@ -65,7 +66,9 @@ export function typeColumn(
     ...(unit === undefined || date ? {} : { unit }),
     // Setting a unit also stops older islands from misreading a time-of-day column as plain numbers.
     ...(isClock ? { clock: clockOf(sample), unit: 's' } : {}),
+    ...(timeUnit === undefined || isClock ? {} : { timeUnit }),
     ...(symbol === undefined ? {} : { symbol }),
+    ...(declared === undefined ? {} : { lenient: true }),
     ...(typeof sample[0] === 'boolean' ? { boolean: true } : {}),
   };
   const parsed = readNumberColumn(parts, column, format);
@@ -76,7 +79,7 @@ export function typeColumn(
         `column ${name} has no ${declared}, only values such as ${quoted(sample[0])}`,
         'Correct data.columns.',
       );
-    return { kind: 'number', column: { ...column, lenient: true }, parsed };
+    return { kind: 'number', column, parsed };
   }
   return isText(cells, parsed) ? { kind: 'text' } : { kind: 'number', column, parsed };
 }

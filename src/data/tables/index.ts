@@ -32,7 +32,7 @@ export async function readTableExamples(
     const set = toExamples(await readRows(files), given, files.join(', '));
     return { set, ...splitExamples(set.count, request.heldOut), layout: given, notices: [] };
   }
-  const parts = await openTable(files, request.target);
+  const parts = await openTable(files, request.target, given);
   const { layout, split, ...inferred } =
     given === undefined ? inferLayout(parts, request) : { layout: given, split: undefined, notices: [] };
   const labeled = encodeTargets(parts, layout);

@@ -49,6 +49,8 @@ export interface InferredLayout {
 
 export const MAX_CATEGORIES = 256;
 const MAX_NUMERIC_CLASSES = 10;
+/** In these, the integers from 0 or 1 on number the classes, however many there are. */
+const CLASS_COLUMNS = ['label', 'labels', 'class', 'category'];
 const MAX_LISTED_COLUMNS = 20;
 const BY_RUN_FILE = 'by data.columns';
 
@@ -75,7 +77,7 @@ function decideTargets(parts: readonly TablePart[], request: Omit<TableRequest, 
   const { header, separator } = parts[0]!;
   const files = listed(parts.map(({ file }) => file));
   const { decimal, dateOrder } = request;
-  const format = { ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
+  const format: TableFormat = { strict: true, ...(decimal && { decimal, separator }), ...(dateOrder && { dateOrder }) };
   const context = { parts, files, format, keepsConstants: request.private === true || header.length === 2 };
   const find = columnFinder(header);
   const resolve = (name: string, purpose: string, key: string): string => {
@@ -137,7 +139,7 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
     version: 2,
     features,
     targets: targets.flatMap(({ columns }) => columns),
-    ...(Object.keys(stored).length === 0 ? {} : { format: stored }),
+    format: stored,
   };
   const labeled = encodeTargets(parts, unfilled);
   const split = splitTable(parts, unfilled, labeled, { share: request.heldOut, rule: request.split });
@@ -222,11 +224,13 @@ function decideTarget(
   const numbers = new Set(typed.kind === 'number' ? typed.parsed.values.filter((value) => !Number.isNaN(value)) : []);
   const hasFractions = [...numbers].some((value) => !Number.isInteger(value));
   const isMany = numbers.size > MAX_NUMERIC_CLASSES;
+  const areIndexes =
+    columnFinder(CLASS_COLUMNS)(name) !== -1 && [...numbers].every((value) => value >= 0 && value <= numbers.size);
   const isQuantity =
     declared === 'number' ||
     targetCount > 1 ||
     numbers.size > MAX_CATEGORIES ||
-    (task === 'auto' ? isMany || hasFractions : isMany && hasFractions);
+    (task === 'auto' ? (isMany && !areIndexes) || hasFractions : isMany && hasFractions);
   if (task === 'regression' || (task !== 'classification' && isQuantity)) {
     if (typed.kind !== 'number')
       throw refuse(

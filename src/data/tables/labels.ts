@@ -1,4 +1,5 @@
 import { columnFinder, foldName, isMissing, normalizeText } from '../../formats/cells.ts';
+import { withOwnDigits } from '../../formats/single-precision.ts';
 
 /** Values of a categorical column. Spellings of one label, such as ill, ILL and "ill.", or 0 and 0.0, are one value. */
 
@@ -10,7 +11,7 @@ export function labelKey(label: string): string {
   const key = foldName(label)
     .replace(/^'(.+)'$/, '$1')
     .replace(/(?<=[\p{L}\d])\.$/u, '');
-  return NUMERIC_LABEL.test(key) ? String(Number(key.replace(',', '.'))) : key;
+  return NUMERIC_LABEL.test(key) ? String(withOwnDigits(Number(key.replace(',', '.')))) : key;
 }
 
 export const labelText = (cell: unknown): string =>

@@ -1,3 +1,5 @@
+export type TimeUnit = 's' | 'ms' | 'us' | 'ns';
+
 /** A column is numeric, or categorical and one-hot encoded. */
 export type Column =
   | {
@@ -13,6 +15,8 @@ export type Column =
       readonly clock?: 'h:mm' | 'm:ss';
       /** The unit that follows each number in the cells, such as kg. */
       readonly unit?: string;
+      /** The unit of the host's Parquet durations or times of day. Other files are converted to it. */
+      readonly timeUnit?: TimeUnit;
       /** The host's cells are booleans, read as 0 and 1. */
       readonly boolean?: true;
       /** The currency or percent sign in the host's table. */
@@ -36,6 +40,8 @@ export type Column =
 
 /** How to read numbers and dates that a file leaves ambiguous. */
 export interface TableFormat {
+  /** Refuses lost rows, and numbers whose meaning is in doubt. Runs up to version 0.7.0 keep reading them. */
+  readonly strict?: true;
   readonly decimal?: '.' | ',' | undefined;
   /** The decimal mark of the host's table, used for files that do not reveal their own, such as a single new row. */
   readonly hostDecimal?: '.' | ',' | undefined;

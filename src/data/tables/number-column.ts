@@ -5,8 +5,8 @@ import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolO
 import { counted, quoted } from '../../formats/problems.ts';
 import type { HelioError } from '../../util/errors.ts';
 import { LocatedError } from '../../util/located-error.ts';
-import type { Column, TableFormat } from './layout.ts';
-import { requireColumn, type TablePart } from './table-parts.ts';
+import type { Column, TableFormat, TimeUnit } from './layout.ts';
+import { requireColumn, type TablePart, unusable } from './table-parts.ts';
 
 export type NumberColumn = Column & { readonly kind: 'number' };
 
@@ -30,6 +30,10 @@ export function readNumberColumn(
 ): ParsedColumn {
   const orders = new Set(parts.flatMap(({ dateOrder }) => dateOrder ?? []));
   const parsed = parts.map((part) => {
+    const timeUnit = format.strict && part.timeUnit?.(column.name);
+    if (timeUnit) return readTimeUnits(part, column, format, timeUnit);
+    if (column.timeUnit !== undefined && requireColumn(part, column.name).some(isDuration))
+      return times(readDurations(part, column.name, 'h:mm'), PER_SECOND[column.timeUnit], 1);
     if (column.clock !== undefined) return readDurations(part, column.name, column.clock);
     if (!column.date) return readNumbers(part, column, format);
     return readDates(part, column, format, orders.size === 1 ? [...orders][0] : undefined);
@@ -45,6 +49,29 @@ export function readNumberColumn(
   }
   const missing = parsed.reduce((sum, each) => sum + each.missing, 0);
   return { values, invalid, missing, notices: parsed.flatMap((each) => each.notices) };
+}
+
+const PER_SECOND = { s: 1, ms: 1e3, us: 1e6, ns: 1e9 } as const;
+
+const isDuration = (cell: unknown): boolean =>
+  numberReadings(cell) === undefined && parseDuration(cell, 'h:mm') !== undefined;
+
+const times = (parsed: ParsedColumn, numerator: number, denominator: number): ParsedColumn => ({
+  ...parsed,
+  values: parsed.values.map((value) => (value * numerator) / denominator),
+});
+
+/** Converts a Parquet file's durations to the unit of the run's column. */
+function readTimeUnits(part: TablePart, column: NumberColumn, format: TableFormat, own: TimeUnit): ParsedColumn {
+  const wanted = column.clock === undefined ? column.timeUnit : 's';
+  if (wanted === undefined)
+    throw unusable(
+      part.file,
+      `column ${column.name} holds durations, but the run's table has plain numbers of an unknown unit`,
+      "Convert the column to numbers in the unit of the run's table.",
+    );
+  const parsed = readNumbers(part, column, format);
+  return own === wanted ? parsed : times(parsed, PER_SECOND[wanted], PER_SECOND[own]);
 }
 
 function readDurations(part: TablePart, name: string, clock: Clock): ParsedColumn {
@@ -91,6 +118,7 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
     table: part,
     decimalMark,
     setting: 'data.decimal',
+    isStrict: format.strict,
   });
   const notices = [...parsed.notices];
   const row = assumed === undefined ? -1 : cells.findIndex(isAmbiguous);
@@ -98,7 +126,9 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
     notices.push(
       `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, with the decimal mark of the run's table.`,
     );
-  return { ...parsed, notices: [...notices, ...symbolNotices(column, part.isWorkbook ? written : cells, parsed)] };
+  // A declared type takes the numbers as they are written.
+  if (format.strict && !column.lenient) checkSymbols(part, column, cells, parsed);
+  return { ...parsed, notices };
 }
 
 function isAmbiguous(cell: unknown): boolean {
@@ -106,23 +136,38 @@ function isAmbiguous(cell: unknown): boolean {
   return readings !== undefined && Math.abs(readings['.'] - readings[',']) > 0;
 }
 
-/** Warns where a file's percent or currency sign differs from the run's. An amount without a currency sign is usual. */
-function symbolNotices(
-  { name, symbol = '' }: NumberColumn,
+const CURRENCY_SIGNS: Readonly<Record<string, string>> = { USD: '$', US$: '$', EUR: '€', GBP: '£', JPY: '¥', INR: '₹' };
+const signOf = (symbol: string): string => CURRENCY_SIGNS[symbol] ?? symbol.replace(/\.$/, '');
+
+/** @throws HelioError HELIO-1003 for another currency than the run's, or a number that may be a fraction or a percentage */
+function checkSymbols(
+  part: TablePart,
+  column: NumberColumn,
   cells: readonly unknown[],
-  parsed: ParsedColumn,
-): readonly string[] {
+  { values }: ParsedColumn,
+): void {
+  const { name, symbol = '', fill = 0 } = column;
+  const mayBeFractions =
+    symbol === '%' &&
+    values.every((value) => !(Math.abs(value) > 1)) &&
+    !requireColumn(part, name).some((cell) => symbolOf(cell) === '%');
   const row = cells.findIndex((cell, i) => {
     if (symbol === '' && !(typeof cell === 'string' && cell.includes('%'))) return false;
     const own = symbolOf(cell);
-    if (own === undefined || own === symbol || parsed.values[i] === 0) return false;
-    return own === '%' || symbol === '%' || (own !== '' && symbol !== '');
+    if (own === undefined || signOf(own) === signOf(symbol) || values[i] === 0) return false;
+    // An amount without its currency sign is usual, as is 15 for 15%.
+    if (own === '') return mayBeFractions && !Number.isInteger(values[i]);
+    return symbol !== '' || Math.abs(fill) <= 1;
   });
-  // Skip a file that mixes currency or percent signs: parseNumbers already reports that.
-  if (row === -1 || new Set(cells.map(symbolOf).filter(Boolean)).size > 1) return [];
-  return [
-    `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, but the run's table has numbers ${symbol === '' ? 'without %' : `in ${symbol}`}. Nothing is converted; check the unit.`,
-  ];
+  if (row === -1) return;
+  throw new LocatedError(
+    'HELIO-1003',
+    `${part.where(row)}: `,
+    `${name} is ${quoted(cells[row])}, but the run reads this column ${symbol === '' ? 'without %' : `in ${symbol}`}.`,
+    symbol === '%'
+      ? 'Write each value with its percent sign, as in 15%.'
+      : `Convert the values. Before training, data.columns: { ${quoted(name)}: number } takes them as they are.`,
+  );
 }
 
 /** Dates as pandas writes them in JSON, up to 2099. One must be after 1979, to rule out seconds and 202603041000. */

@@ -1,6 +1,5 @@
 import { splitExamples } from '../examples.ts';
-import { repeatedRowNotices } from '../repeated-rows.ts';
-import { classesIn, type NotedSplit, RowHashes, type SplitRequest, splitByContent } from '../row-order.ts';
+import { type NotedSplit, RowHashes, type SplitRequest, splitByInput } from '../row-order.ts';
 import { type EncodedTargets, readCategories } from './encode-rows.ts';
 import type { Column, TableLayout } from './layout.ts';
 import { readNumberColumn } from './number-column.ts';
@@ -19,23 +18,22 @@ export function splitTable(
   request: SplitRequest,
 ): NotedSplit {
   if (request.rule === undefined) return { ...splitExamples(rows.length, request.share), notices: [] };
-  function* valuesOf(columns: readonly Column[]): Generator<Float64Array> {
-    for (const column of columns) {
-      if (column.kind === 'number' && column.indicates !== undefined) continue;
-      const values =
-        column.kind === 'number'
-          ? readNumberColumn(parts, column, layout.format).values
-          : readCategories(parts, column).indexes;
-      yield new Float64Array(rows.length).map((_, i) => values[rows[i]!]!);
-    }
+  const isHashed = (column: Column): boolean => column.kind !== 'number' || column.indicates === undefined;
+  function valuesOf(column: Column): Float64Array {
+    const values =
+      column.kind === 'number'
+        ? readNumberColumn(parts, column, layout.format).values
+        : readCategories(parts, column).indexes;
+    return new Float64Array(rows.length).map((_, i) => values[rows[i]!]!);
   }
-  const hashes = new RowHashes(rows.length);
+  const [hashes, inputs] = [new RowHashes(rows.length), new RowHashes(rows.length)];
   const byName = [...layout.features, ...layout.targets].sort((a, b) => (a.name < b.name ? -1 : 1));
-  for (const values of valuesOf(byName)) for (let i = 0; i < values.length; i++) hashes.addNumber(i, values[i]!);
-  const keys = hashes.keys();
-  return {
-    ...splitByContent(keys, request, classesIn(targets)),
-    // The features may determine the target, so it does not make equal rows less likely.
-    notices: repeatedRowNotices(keys, 'rows', valuesOf(layout.features)),
-  };
+  for (const column of byName.filter(isHashed)) {
+    const values = valuesOf(column);
+    for (const each of layout.features.includes(column) ? [hashes, inputs] : [hashes])
+      for (let i = 0; i < values.length; i++) each.addNumber(i, values[i]!);
+  }
+  // The features may determine the target, so it does not make equal rows less likely.
+  const columns = () => layout.features.values().filter(isHashed).map(valuesOf);
+  return splitByInput({ noun: 'rows', examples: hashes.keys(), inputs: inputs.keys(), columns }, targets, request);
 }

@@ -13,6 +13,7 @@ import { readTableFile, tableMemoryBytes } from '../../formats/table-file.ts';
 import { binaryFormatOf } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
 import { parquetRows, parquetShape, timeUnits } from '../parquet.ts';
+import type { TableLayout, TimeUnit } from './layout.ts';
 
 /** One file of a table, in any format, as columns of cells that are not yet interpreted. */
 export interface TablePart
@@ -23,6 +24,8 @@ export interface TablePart
   readonly file: string;
   readonly source: Source;
   readonly rowCount: number;
+  /** The unit of a Parquet column of durations or times of day. */
+  timeUnit?(name: string): TimeUnit | undefined;
   /** The cells of a column, whose name may differ in case and spacing; undefined if there is none. */
   column(name: string): readonly unknown[] | undefined;
   /** "people.csv, line 7", for the row with this index. */
@@ -31,8 +34,16 @@ export interface TablePart
 
 const MAX_PARQUET_BYTES = 2 ** 34;
 
-/** `expected` column names help to find the header. Throws HELIO-1003 if a file is unreadable, or none has a row. */
-export async function openTable(files: readonly string[], expected: readonly string[]): Promise<readonly TablePart[]> {
+/**
+ * @param expected column names that help to find the header
+ * @param trained the layout of a run, if these are its training files
+ * @throws HelioError HELIO-1003 if a file is unreadable, or none has a row
+ */
+export async function openTable(
+  files: readonly string[],
+  expected: readonly string[],
+  trained?: TableLayout,
+): Promise<readonly TablePart[]> {
   const parts: TablePart[] = [];
   let cells = 0;
   for (const file of files) {
@@ -40,6 +51,7 @@ export async function openTable(files: readonly string[], expected: readonly str
     const options = {
       source,
       expected,
+      acceptsStrayQuotes: trained !== undefined && trained.format?.strict !== true,
       memoryBytes: tableMemoryBytes(),
       heldBytes: tableBytesOf(rowsIn(parts), cells),
     };
@@ -91,17 +103,15 @@ async function parquetPart(file: string, options: TableOptions): Promise<TablePa
     checkTableSize(header.length, header.length * rowCount, source);
     checkTableMemory(rowCount, header.length * rowCount, options);
     const rows = await parquetRows(file, MAX_PARQUET_BYTES);
-    const find = columnFinder(header);
+    const [find, units] = [columnFinder(header), await timeUnits(file)];
     const column = (name: string | undefined) => (name === undefined ? undefined : rows.map((row) => row[name]));
     return {
       file,
       source,
       header,
       unnamed: [],
-      notices: (await timeUnits(file)).map(
-        ([name, unit]) =>
-          `Column ${name} is read as plain numbers of ${unit}. All files for training and prediction must have the same unit, or the results will be wrong.`,
-      ),
+      notices: [],
+      timeUnit: (name) => units.get(header[find(name)]!),
       rowCount: rows.length,
       column: (name) => column(header[find(name)]),
       where: (row) => `${file}, row ${row + 1}`,

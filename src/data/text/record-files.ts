@@ -2,6 +2,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { gunzipSync, zstdDecompressSync } from 'node:zlib';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
+import { withOwnDigits } from '../../formats/single-precision.ts';
 import { binaryFormatOf, decodeText } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
 import { parquetRows } from '../parquet.ts';
@@ -40,6 +41,9 @@ export async function readRecords(file: string, options: RecordFileOptions = {})
   try {
     if (compressionOf(file) === 'Parquet') {
       const rows = await parquetRows(file, MAX_FILE_BYTES);
+      for (const row of rows)
+        for (const [name, value] of Object.entries(row))
+          if (typeof value === 'number') row[name] = withOwnDigits(value);
       return {
         records: rows.map((row, i) => ({
           where: `${file}, row ${i + 1}`,

@@ -1,6 +1,6 @@
 import { parse } from 'csv-parse/sync';
 import type { Source } from '../../formats/problems.ts';
-import { rowsInsideQuotes, STRAY_QUOTE_REMEDY } from '../../formats/stray-quotes.ts';
+import { refuseStrayQuotes } from '../../formats/stray-quotes.ts';
 import { tableMemoryBytes } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
@@ -87,21 +87,8 @@ export function csvRecords(
     line: info.lines - record.join('').split('\n').length + 1,
     cells: record,
   }));
-  const table = recordsOfRows(rows, source, named);
-  const notices = strayQuoteNotices(rows, delimiter, source);
-  return { ...table, notices: [...table.notices, ...notices], delimiter };
-}
-
-/** Unlike tabs, commas and semicolons occur in prose, so a few of them line up like rows by chance. */
-const MIN_ALIGNED_SEPARATORS = 3;
-
-function strayQuoteNotices(rows: readonly Row[], delimiter: string, { name }: Source): readonly string[] {
-  const minSeparators = delimiter === '\t' ? 1 : MIN_ALIGNED_SEPARATORS;
-  const suspects = rows.filter(({ cells }) => rowsInsideQuotes(cells, delimiter) * (cells.length - 1) >= minSeparators);
-  if (suspects.length === 0) return [];
-  return [
-    `${name}:${suspects[0]!.line}: a quoted cell spans lines that look like rows of their own (${count(suspects.length, 'record')} in all). ${STRAY_QUOTE_REMEDY}`,
-  ];
+  refuseStrayQuotes(rows, delimiter, source);
+  return { ...recordsOfRows(rows, source, named), delimiter };
 }
 
 /** Reads the first sheet that has a known column, or else the first that is not empty. */

@@ -13,6 +13,7 @@ import { inEarlierModel } from '../../protocol/result.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { earlierModelIn } from '../../run/result/result-files.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
+import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfileText } from '../../run-folder/modelfile-path.ts';
 import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
@@ -92,6 +93,7 @@ export async function download(
     stream: toStream(pieces, done),
   });
   try {
+    await refuseChangedWeights(folder);
     if (converter?.signal.aborted) throw canceled();
     const entries = (files: readonly string[]): readonly UploadFile[] => files.map((file) => entryOf(file, source));
     const withEarlierModel = (filesOf: (model: string) => readonly string[]): readonly UploadFile[] => {

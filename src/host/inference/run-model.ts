@@ -8,6 +8,7 @@ import { weightBlobs } from '../../run/checkpoints/run-checkpoint.ts';
 import { descriptionOf } from '../../run/checkpoints/run-description.ts';
 import { hasModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
+import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -144,6 +145,7 @@ export async function trainedWeights(
 ): Promise<{ readonly weights: Weights; readonly runStep: number }> {
   const { folder, live } = source;
   const { runStep, blobs } = await requireTrained(source);
+  await refuseChangedWeights(folder);
   if (live === undefined || blobs === undefined) return { runStep, weights: savedWeights(folder) };
   const hashes = Object.values(blobs);
   const copies = path.join(scratch, BLOBS);

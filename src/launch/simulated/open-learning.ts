@@ -78,7 +78,7 @@ export async function openLearning(
     cannotStream: whyOff('streaming', asked, ['streaming', 'simulation'])!.reason,
   });
   const run = await prepareRun(hub.job, folder, given);
-  const last = run.job.checkpoints.keepBest
+  const last = read.checkpoints.keepBest
     ? ['A simulation saves its last model: checkpoints.keepBest does not apply.']
     : [];
   // Each site of a simulated federation keeps its own data.

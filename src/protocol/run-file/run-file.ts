@@ -117,7 +117,7 @@ const checkpointsSchema = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      'Make the trained model with the lowest validation loss the result, instead of the last one. On text, it must win by more than the noise of the validation data. Default: true for fine-tuning, except with private data or differential privacy. Unless it is false, a served run also delivers its best model if the host or all evaluators find the last one worse.',
+      'Make the trained model with the lowest validation loss the result, instead of the last one. On text, it must win by more than the noise of the validation data. Default: true, except with private data, differential privacy, reinforcement learning or your own loop. Unless it is false, a served run also delivers its best model if the host or all evaluators find the last one worse.',
     ),
 });
 

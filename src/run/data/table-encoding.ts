@@ -33,18 +33,6 @@ export function withPrivateEncoding(job: Job): Job {
   return { ...job, data: { ...job.data, numericEncoding } };
 }
 
-/**
- * Writes the default of a run that any invited island may join into its job. It has no bins either: the host cannot tell
- * whether an island of version 0.2.0 or 0.3.0 will read a table of its own, to which it could not apply them.
- */
-export function withOpenEncoding(job: Job): { readonly job: Job; readonly notices: readonly string[] } {
-  if (!('table' in job.data) || job.data.numericEncoding !== undefined || privacySettingOf(job) !== undefined)
-    return { job, notices: [] };
-  const notice =
-    'Numeric columns are only standardized, so that islands of every version can join with a table of their own. data.numericEncoding: quantile-bins is often more accurate.';
-  return { job: { ...job, data: { ...job.data, numericEncoding: 'standard' } }, notices: [notice] };
-}
-
 /** The encoding of a new run's table; undefined if inputs are only standardized. May standardize `set` in place. */
 export function piecewiseFor(
   job: Job,

@@ -20,7 +20,6 @@ import { HelioError } from '../../util/errors.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { requireSpaceForModel } from '../checkpoints/save-model.ts';
-import { withOpenEncoding } from '../data/table-encoding.ts';
 import { checkExternal, initialModelOf } from '../prepare/external/prepare-external.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -53,8 +52,6 @@ export type RunOrigin =
 /** A run whose folder is locked, and whose model the first island will upload. */
 export interface AwaitedRun extends NewRunFolder {
   readonly awaits: Job;
-  /** What the rename of an earlier run means for runs that build on it. */
-  readonly notices?: readonly string[];
 }
 
 /** A prepared run whose folder is locked by this process. */
@@ -71,14 +68,12 @@ export interface OpenedRun extends NewRunFolder {
 /**
  * Prepares a run and locks its folder. For a new run, also writes run.yaml and the data preparation.
  * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
- * @param isOpen whether the run is for invited islands, rather than for local or rented ones
  * @param preparer a host that serves requests passes one that works in another process
  * @param hasMergeWorkers whether other machines hold the weights
  */
 export async function openRun(
   origin: RunOrigin,
   islands?: number,
-  isOpen = false,
   preparer: Preparer = IN_THIS_PROCESS,
   hasMergeWorkers = false,
 ): Promise<OpenedRun | AwaitedRun> {
@@ -89,8 +84,7 @@ export async function openRun(
     origin.kind === 'file'
       ? await readRunFileAndBase(origin.loaded ?? origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
-  const asked = { ...withResolvedModel(job, dataFolder, origin.runs), islands: islands ?? job.islands };
-  const { job: chosen, notices } = isOpen ? withOpenEncoding(asked) : { job: asked, notices: [] };
+  const chosen = { ...withResolvedModel(job, dataFolder, origin.runs), islands: islands ?? job.islands };
   checkTrackers(chosen);
   checkHubLogin(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
@@ -101,7 +95,7 @@ export async function openRun(
   if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder);
   const preparing = prepare(chosen, dataFolder, preparer);
   const prepared = await (origin.kind === 'file' ? withSettingLine(origin.file, preparing) : preparing);
-  const { notices: ofRename, ...made } = await closingOnError(prepared, () => {
+  const made = await closingOnError(prepared, () => {
     if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
     if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
     return replaceRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
@@ -121,10 +115,9 @@ export async function openRun(
     releaseRun({ ...made, prepared });
     throw error;
   }
-  if (prepared === undefined) return { awaits: chosen, notices: ofRename, ...made };
+  if (prepared === undefined) return { awaits: chosen, ...made };
   const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
-  const described = { ...prepared, notices: [...prepared.notices, ...notices, ...ofRename] };
-  return { prepared: keptAs === undefined ? described : { ...described, job: current }, ...made, isResumed: false };
+  return { prepared: keptAs === undefined ? prepared : { ...prepared, job: current }, ...made, isResumed: false };
 }
 
 /** Closes the files of a run's model, and unlocks its folder. */

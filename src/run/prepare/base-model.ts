@@ -17,6 +17,7 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import { jobModelOf } from '../../model-layout/layout.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { ModelSettingError } from '../../util/setting-error.ts';
 import { resolveLora } from './lora-settings.ts';
@@ -43,6 +44,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
   if (base === undefined) return undefined;
   await fetchModel(base, dataFolder);
   const folder = placeOfModel(base, dataFolder);
+  for (const each of modelChain(folder)) await refuseChangedWeights(each);
   const opened = openModel(folder);
   try {
     const model = modelForContext(asStarted(matchingModel(job, opened.model), job, isNew), job.context);

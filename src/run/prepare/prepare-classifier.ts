@@ -1,10 +1,13 @@
 /** The start or resumption of a run that fine-tunes a pretrained classifier. */
+
 import { requireSameBase } from '../../config/model-chain.ts';
 import type { LabeledData } from '../../data/labeled/labeled-data.ts';
 import { type ClassifierPreparation, readLabeled, splitLabeled } from '../../data-loading/classifier-data.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import type { DataSummary } from '../data/data-summary.ts';
 import { checkedTraining } from '../data/prepare-examples.ts';
 import { sharedExampleNotices, validationHash } from '../data/validation-files.ts';
@@ -19,6 +22,7 @@ export async function prepareClassifier(
   const { preparation, data, ...start } = given
     ? { job: read, preparation: given, data: await readLabeled(trustedFiles(read, folder), given), notices: [] }
     : await startClassifier(read, folder);
+  await refuseChangedWeights(placeOfModel(read.model.base!, folder));
   const job = { ...start.job, model: { ...start.job.model, baseSha256: requireSameBase(read, folder) } };
   const { training, validation, notices } = splitLabeled(data, heldOutShare(job), preparation.split);
   const trainingSha256 = await checkedTraining(job, trustedFiles(job, folder), given, {

@@ -12,6 +12,7 @@ import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import { Refused } from '../../listener/refused.ts';
 import { EARLIER_MODEL, RESULT_FILE, type ResultList, resultSigner } from '../../protocol/result.ts';
+import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -66,7 +67,7 @@ export class ResultDownloads {
     try {
       const key = await this.#authenticate(request, run);
       this.#options.letIn(request.socket);
-      const files = filesOf(path.join(this.#options.runs, run));
+      const files = await filesOf(path.join(this.#options.runs, run));
       if (name === undefined) {
         response.writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' });
         response.end(JSON.stringify(listOf(files)));
@@ -188,8 +189,9 @@ function listOf(files: readonly ResultFile[]): ResultList {
 }
 
 /** The result files without custom model code. @throws Refused with a message that contains no host path */
-function filesOf(folder: string): readonly ResultFile[] {
+async function filesOf(folder: string): Promise<readonly ResultFile[]> {
   try {
+    await refuseChangedWeights(folder);
     return resultFiles(folder).filter(({ name }) => RESULT_FILE.test(path.posix.basename(name)));
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;

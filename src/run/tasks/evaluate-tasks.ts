@@ -5,7 +5,7 @@ import { taskError } from '../../data/tasks/task.ts';
 import type { DeviceOption } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { findModel } from '../../run-folder/find-model.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { checkModel } from '../../run-folder/model-checks.ts';
 import { requireRunnableModel } from '../checkpoints/trained-model.ts';
 import { TaskScorer } from './task-scorer.ts';
 
@@ -28,7 +28,7 @@ export async function evaluateTasks(
   const tasks = await Promise.all(files.map((file) => loadTask(file, options, findData)));
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
-  for (const warning of await modelWarnings(folder)) listener.notify(warning);
+  for (const warning of await checkModel(folder)) listener.notify(warning);
   const scorer = new TaskScorer(folder, undefined, {
     device: options.device,
     notify: (notice) => listener.notify(notice),

@@ -26,7 +26,7 @@ DATA_KEYS = frozenset(
     }
 )
 # In order of preference.
-_VALIDATION_SPLITS = ("validation", "valid", "val", "dev", "eval", "test")
+_VALIDATION_SPLITS = ("validation", "valid", "val", "dev", "eval")
 # The keys of a `data` section that take lists. `text` and `target` are also usual names of columns.
 _LIST_KEYS = frozenset({"paths", "table", "sources", "phases", "validation", "columns"})
 _PATH = re.compile(
@@ -80,7 +80,7 @@ def _matches(pattern: str) -> bool:
 
 
 def splits_of(splits: Mapping[str, Any], key: str, *, needs_validation: bool) -> tuple[Any, Any]:
-    """The training split, and the validation split or None. A test split serves if there is no other."""
+    """The training split, and the validation split or None. A test split never selects a model."""
     if "train" not in splits:
         raise HelioError(
             "HELIO-1003",
@@ -88,9 +88,6 @@ def splits_of(splits: Mapping[str, Any], key: str, *, needs_validation: bool) ->
             'Pass one split, as in dataset["NAME"].',
         )
     name = next((each for each in _VALIDATION_SPLITS if each in splits and needs_validation), None)
-    if name == "test":
-        message = f"The test split of {key} is the validation data, so it also selects the best model."
-        warnings.warn(message, stacklevel=1)
     if unused := [str(each) for each in splits if each not in ("train", name)]:
         warnings.warn(f"These splits of {key} are not used: {', '.join(unused)}.", stacklevel=1)
     return splits["train"], None if name is None else splits[name]

@@ -21,6 +21,8 @@ export const sweepViewSchema = z.object({
   earlyStopping: z.boolean(),
   /** Why the validation losses do not rank the trials; null if they do. */
   incomparable: z.string().nullable(),
+  /** With differential privacy: the sum of the ε of all trials, also of deleted ones. Their δ add up too. */
+  epsilon: z.number().nullish(),
   /** The ID of the succeeded trial with the lowest validation loss. If the sweep has ended without one, of any trial. */
   best: z.string().nullable(),
   /** Sums over the trials. The budget is null if jobs are free of charge. */
@@ -46,3 +48,6 @@ export const sweepCurvesSchema = z.object({
   ),
 });
 export type SweepCurves = z.output<typeof sweepCurvesSchema>;
+
+export const totalEpsilonText = (epsilon: number): string =>
+  `The trials train on the same data, so together they spend up to ε ${Number(epsilon.toPrecision(4))}.`;

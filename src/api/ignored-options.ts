@@ -121,7 +121,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
           'listen',
           'maxUp',
         ],
-        ...['maxDown', 'streams', 'publicName', 'publicRegion'],
+        ...['maxDown', 'streams', 'publicName', 'publicRegion', 'allowUnmasked'],
       ],
       when: ({ argument }) => argument === undefined,
       why: 'on the list of runs',
@@ -136,7 +136,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       when: ({ argument }) => /[#&]verifier=/.test(String(argument)),
       why: "with a verifier's link",
     },
-    needs('data', ['epsilon', 'fetch', 'compare']),
+    needs('data', ['epsilon', 'fetch', 'compare', 'allowUnmasked']),
     {
       names: ['listen'],
       when: ({ listen, data }) => isSet(listen) && isSet(data),

@@ -14,6 +14,7 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { loadOrCreateIdentity } from '../config/identity-file.ts';
+import { requireConsent } from '../data-loading/site-consent.ts';
 import { runWithFallback } from '../engine-choice/run-with-fallback.ts';
 import { withoutRepeats } from '../engine-choice/select-engine.ts';
 import { runWithRejoins } from '../island/node/rejoin.ts';
@@ -111,8 +112,12 @@ export async function joinRun(
     ...federation.island,
     ...laterSelections(selection, options, selecting, home, left.signal),
     suspends: site !== undefined,
-    onPreview: (job) => provided?.review(job),
+    onPreview(job) {
+      requireConsent(job, data);
+      provided?.review(job);
+    },
     onJob(job, run) {
+      requireConsent(job, data);
       joinedRun = run;
       provided?.begin(run, job);
       for (const warning of joinedRunWarnings(options, job)) log(warning);

@@ -92,6 +92,7 @@ const joinOptions = optionsOf<api.JoinOptions>({
     data: z.array(text).min(1),
     epsilon: number(0, 1e6),
     evaluate: flag,
+    allowUnmasked: flag,
     fetch: flag,
     compare: flag,
     engine,

@@ -157,6 +157,8 @@ export interface JoinOptions extends TaskOptions {
   readonly reconnectTimeoutS?: number;
   /** Run validation when the coordinator asks for it. Default: true. */
   readonly evaluate?: boolean;
+  /** Agrees to send updates or scores of `data` that neither masks nor noise protect. Default: false. */
+  readonly allowUnmasked?: boolean;
   /** Download the trained model when a run on private data finishes. Default: true. */
   readonly fetch?: boolean;
   /** False: do not compare a federation's model with one trained on `data` alone. Default: true. */

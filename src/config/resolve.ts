@@ -13,6 +13,7 @@ import { classifierFederationDefaults } from './defaults/classifier-federation.t
 import type { Facts } from './defaults/facts.ts';
 import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
+import { committeeDefaults, mayMask, worksMasked } from './defaults/masking-defaults.ts';
 import { mergingOf } from './defaults/outer-defaults.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { intervalsInMerges, scheduleInSteps } from './defaults/step-units.ts';
@@ -47,6 +48,17 @@ export const withKindDefaults = (document: unknown): unknown => withRlDefaults(w
 
 /** @param written a valid run file of a training run, with a `name`, and with the stored names of its keys */
 export function resolve(written: Mapping, facts: Facts = {}): Resolved {
+  const key = 'outer.secureAggregation';
+  const isOpen = valueAt(written, key) === undefined && valueAt(written, 'data.private') === true && !facts.hasBegun;
+  if (isOpen && mayMask(withConstants.parse(withKindDefaults(written)))) {
+    const masked = resolveKeys(withValue(written, key.split('.'), {}) as Mapping, facts);
+    const explained = { key, value: masked.job.outer.secureAggregation, reason: 'the host sees no single site' };
+    if (worksMasked(masked.job)) return { ...masked, defaults: [explained, ...masked.defaults] };
+  }
+  return resolveKeys(written, facts);
+}
+
+function resolveKeys(written: Mapping, facts: Facts): Resolved {
   let given = withKindDefaults(written);
   const parsed = withConstants.parse(given);
   let file: RunFile = { ...parsed, data: parsed.data ?? { private: true } };
@@ -69,6 +81,7 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   choose(sequenceDefaults(file, written, facts), {});
   choose(tableSizeDefaults(file, facts), written);
   choose(classifierDefaults(file), written);
+  choose(committeeDefaults(file));
   choose(lengthDefaults(file, written, facts), {});
   const earlier = new Set(reasons.keys());
   choose(classifierFederationDefaults(file));

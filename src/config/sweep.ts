@@ -29,6 +29,8 @@ export interface SweepFile {
   readonly earlyStopping: boolean;
   /** Why the trials' validation losses do not rank them; null if they do. */
   readonly incomparable: string | null;
+  /** The sum of the trials' ε, which they spend on the same data. Null unless all have differential privacy. */
+  readonly epsilon: number | null;
 }
 
 /** Each pair of keys is compared. No more than six can have several values. */
@@ -94,7 +96,9 @@ export function readSweep(
       `early stopping cannot rank the trials, because ${obstacle}`,
       'Set sweep.earlyStopping: false, so that every trial trains to its end.',
     );
-  return { trials, earlyStopping: sweep.earlyStopping, incomparable };
+  const budgets = files.map(({ inner, outer }) => (inner.differentialPrivacy ?? outer.differentialPrivacy)?.epsilon);
+  const epsilon = budgets.includes(undefined) ? null : budgets.reduce((sum: number, each) => sum + each!, 0);
+  return { trials, earlyStopping: sweep.earlyStopping, incomparable, epsilon };
 }
 
 /** Names the trial in an error. Line numbers are dropped, because its author has never seen the trial's own file. */

@@ -19,6 +19,8 @@ export type DataAccess =
       readonly ledger?: LedgerAccess;
       /** Holds out examples although the island does not evaluate, for the site's comparison with a local model. */
       readonly holdsOut?: boolean;
+      /** The owner's consent; see `site-consent.ts`. */
+      readonly allowsUnmasked?: boolean;
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
 

@@ -9,6 +9,8 @@
  * Optional features plug in through `features/table.ts`.
  */
 
+import { withheldScores } from '../data-loading/site-consent.ts';
+import { type SiteScores, scoreVector } from '../model-metrics/score-vector.ts';
 import { decodeFloats, type Transfer } from '../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
 import { holdsOutOwn } from '../protocol/run-file/job.ts';
@@ -45,6 +47,7 @@ export class IslandSession {
   #ending: Ending | undefined;
   /** Whether the held-out data is the island's own. It then evaluates all of it, not an assigned part. */
   #holdsOutOwn = false;
+  #withholds: ReturnType<typeof withheldScores> = 'none';
   #resultOf: string | undefined;
   /** Whether the last step was followed by a delay, as under a power limit. */
   #isThrottled = false;
@@ -278,6 +281,7 @@ export class IslandSession {
         return this.#startup.resume(effect);
       case 'prepare':
         this.#holdsOutOwn = holdsOutOwn(effect.welcome.job);
+        this.#withholds = withheldScores(effect.welcome.job, this.#context.platform.data);
         this.#sync.startFrom(await this.#startup.prepare(effect.welcome));
         await this.#sync.useStaging();
         return this.#startup.restore(effect.welcome.restore);
@@ -353,9 +357,19 @@ export class IslandSession {
     parts,
     of,
     metrics: isAsked,
+    sum,
   }: CoordinatorMessage & { kind: 'evaluate' }): Promise<void> {
     const { trainer, longTask } = this.#context;
+    const mask = sum && (await this.#features.find((each) => each.scoreMasker)?.scoreMasker?.(sum));
+    const answer = (part: number, scores: SiteScores & Pick<IslandMessage & { kind: 'evaluated' }, 'base'>): void => {
+      const sent = mask === undefined ? scores : { ...NO_SCORES, masked: mask(scoreVector(scores)) };
+      this.#context.send({ kind: 'evaluated', evaluation, part, ...sent });
+    };
     for (const part of parts) {
+      if (this.#withholds === 'all' || (mask === undefined && (sum !== undefined || this.#withholds === 'unmasked'))) {
+        answer(part, NO_SCORES);
+        continue;
+      }
       const [own, ofOwn] = this.#holdsOutOwn ? [0, 1] : [part, of];
       const result = await longTask(trainer.evaluate(own, ofOwn));
       // The coordinator reassigns the parts of an island that pauses.
@@ -367,8 +381,10 @@ export class IslandSession {
       const metrics = isAsked === true && trainer.siteMetrics !== undefined && (await longTask(trainer.siteMetrics()));
       const totals = metrics ? { metrics } : {};
       const more = { ...accuracy, ...totals, ...(result.base && { base: result.base }) };
-      this.#context.send({ kind: 'evaluated', evaluation, part, lossSum: finite, tokens, ...more });
+      answer(part, { lossSum: finite, tokens, ...more });
     }
     if (this.#context.state.training) this.#context.reportProgress();
   }
 }
+
+const NO_SCORES = { lossSum: 0, tokens: 0 } as const;

@@ -32,6 +32,8 @@ export const baseOfferSchema = z.object({
   hash,
   bytes: size,
   hub: hubSourceSchema.optional().catch(undefined),
+  /** The base is not from the Hub, so a provider deletes it when the run ends. */
+  isPrivate: z.boolean().optional(),
 });
 export type BaseOffer = z.output<typeof baseOfferSchema>;
 

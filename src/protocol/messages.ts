@@ -42,6 +42,7 @@ import {
   MAX_SUM_SITES,
   maskingKeySchema,
   SEED_BYTES,
+  scoreSumSchema,
   sessionSchema,
   signedWorkSchema,
   sumSchema,
@@ -197,6 +198,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     metrics: siteMetricsSchema.optional().catch(undefined),
     /** With LoRA: how the island holds the frozen base. */
     base: baseStorageSchema.optional().catch(undefined),
+    /** The site's part of the `sum` of `evaluate`. The other fields then have no result. */
+    masked: z.base64url().optional(),
   }),
   z.object({ kind: z.literal('saved'), checkpoint }),
   /** After a secure aggregation round: the island's new public key for the next round's masks. */
@@ -453,6 +456,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     of: z.int().min(1),
     /** Asks a federation site for `metrics` in its answer. */
     metrics: z.boolean().optional(),
+    sum: scoreSumSchema.optional(),
   }),
   z.object({ kind: z.literal('checkpoint'), checkpoint }),
   z.object({ kind: z.literal('stop'), reason: z.enum(['finished', 'interrupted', 'failed']) }),

@@ -42,6 +42,17 @@ export type Site = z.output<typeof siteSchema>;
 /** Identifies one attempt at one merge; unique within a run. */
 export const sessionSchema = z.string().regex(/^[0-9a-z-]{1,64}$/);
 
+/** The most numbers in a masked validation result: the metrics of 125 classes. */
+export const MAX_SCORES = 16_000;
+
+/** A secure sum of validation scores (`privacy/secure-sum/scores.ts`). */
+export const scoreSumSchema = z.object({
+  session: sessionSchema,
+  sites: z.array(siteSchema).max(MAX_SUM_SITES),
+  length: z.int().min(1).max(MAX_SCORES),
+});
+export type ScoreSum = z.output<typeof scoreSumSchema>;
+
 export const sumSchema = z.object({
   session: sessionSchema,
   /** All invited sites, in the same order for every site. */

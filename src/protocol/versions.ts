@@ -23,6 +23,7 @@ export const OLDEST_PROTOCOL = 7;
  * - text-4, text-5, text-6 (island): has that version of the text reader.
  * - content-split (island): splits the run's files by the rule `split` in the preparation.
  * - grouped-split (island): knows the split rule `grouped`, and the data order of `epoch.paddedTokens`.
+ * - masked-scores (island): adds its validation result to the `sum` of `evaluate`.
  * - input-split (island): knows the split rule `by-input`.
  * - piecewise (island): applies `piecewise` in the preparation to the tables that it reads.
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
@@ -70,6 +71,7 @@ export const CAPABILITIES = [
   'router-loss',
   'grouped-split',
   'input-split',
+  'masked-scores',
   'published-base',
   'slices',
   'warm-start',

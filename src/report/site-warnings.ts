@@ -18,7 +18,7 @@ export function privacyWarnings(job: Job, { evaluates = true, isCapped = false }
     ? 'the validation loss, accuracy and number of its held-out examples and, at the end, their confusion matrix and AUC, or the sums of their errors and the variance of their targets'
     : 'the validation loss, accuracy and number of its held-out examples';
   const exact = [
-    ...(holdsOutOwn(job) && evaluates && !isCapped
+    ...(holdsOutOwn(job) && evaluates && !isCapped && (outer.secureAggregation === undefined || hasBudget(job))
       ? [`${scores}, which can reveal one of them (\`join --no-evaluate\` sends none)`]
       : []),
     ...(isPerExample || isCapped ? [] : ['its training loss and gradient norm']),

@@ -47,7 +47,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
   const risen = overfittingNotice(s);
   const simulation = simulationIn(s);
   const report = reportIn(folder);
-  const samples = s.samples && splitSample(s.samples, sample?.prompt);
+  const samples = s.samples && splitSample(s.samples, s.samples.prompt ?? sample?.prompt);
   if (s.answer !== undefined)
     return [
       '',

@@ -156,6 +156,8 @@ export interface Summary {
   /** For a run in simulated homes, each home's energy by source and its cost. */
   readonly homes?: readonly HomeTotals[];
   readonly samples: {
+    /** Both texts begin with it. In runs up to version 0.7.0, it is `sample.prompt`. */
+    readonly prompt?: string;
     readonly before: string;
     readonly after: string;
     readonly ending?: SampleEnding;

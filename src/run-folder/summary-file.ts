@@ -65,6 +65,7 @@ const summarySchema = z.object({
       before: z.string(),
       after: z.string(),
       ending: z.string().optional(),
+      prompt: z.string().optional(),
       expected: z.string().optional(),
       system: z.string().optional(),
     })

@@ -79,6 +79,9 @@ def _parser() -> argparse.ArgumentParser:
         help="how long to retry an unreachable host (default: 3600)",
     )
     timeout.add_argument("--patience", dest="reconnect_timeout", type=_positive_int, help=argparse.SUPPRESS)
+    join.add_argument(
+        "--allow-unmasked", action="store_true", help="send updates of --data without masks or noise"
+    )
     join.add_argument("--no-evaluate", action="store_true", help="do not evaluate the model on held-out data")
     join.add_argument(
         "--compile",
@@ -130,6 +133,7 @@ def _join(arguments: argparse.Namespace) -> int:
             state=arguments.state,
             patience_s=arguments.reconnect_timeout,
             evaluates=not arguments.no_evaluate,
+            allows_unmasked=arguments.allow_unmasked,
             compile=arguments.compile,
             quiet=arguments.quiet,
             exact=arguments.exact,

@@ -3,6 +3,7 @@
 import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { DataAccess } from '../../data-loading/data-access.ts';
+import { withheldScores } from '../../data-loading/site-consent.ts';
 import { requireApproved, type Terms } from '../../island/core/contract.ts';
 import { AuditFile } from '../../island/node/federation/audit-log.ts';
 import { readContract } from '../../island/node/federation/contract-file.ts';
@@ -21,14 +22,16 @@ import type { JoinOptions } from './options.ts';
 
 /** The data source: local files if given, else the run folder of a local run, else downloads from the coordinator. */
 export async function accessOf(
-  { data, epsilon, state, runFolder }: JoinOptions,
+  { data, epsilon, state, runFolder, allowUnmasked, contract }: JoinOptions,
   { publicKey }: Identity,
   environment: NodeJS.ProcessEnv,
 ): Promise<DataAccess> {
   if (data !== undefined) {
     const paths = data.map((p) => path.resolve(p));
     const ledger = await openLedgerAccess(paths, publicKey, state, environment);
-    return { kind: 'own', paths, ledger: { ...ledger, maxEpsilon: epsilon } };
+    // A contract has the run's terms, which the owner has approved.
+    const allowsUnmasked = allowUnmasked === true || contract !== undefined;
+    return { kind: 'own', paths, ledger: { ...ledger, maxEpsilon: epsilon }, allowsUnmasked };
   }
   if (runFolder === undefined) return { kind: 'delivered' };
   const [job, folder] = [storedJobOf(runFolder), path.resolve(runFolder)];
@@ -64,7 +67,10 @@ export async function followContract(
 
 export function ownDataWarnings(job: Job, access: DataAccess, evaluates: boolean): readonly string[] {
   if (access.kind !== 'own') return [];
-  return privacyWarnings(job, { evaluates, isCapped: new PrivacyLedger(access.ledger!).isCapped });
+  return privacyWarnings(job, {
+    evaluates: evaluates && withheldScores(job, access) !== 'all',
+    isCapped: new PrivacyLedger(access.ledger!).isCapped,
+  });
 }
 
 interface FederationOptions

@@ -21,6 +21,8 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly data?: readonly string[];
   /** Cap on the total ε per row of `data`, over all runs and queries. */
   readonly epsilon?: number;
+  /** Agrees to send updates or scores of `data` that neither masks nor noise protect. */
+  readonly allowUnmasked?: boolean | undefined;
   readonly dataCache: number;
   /** The folder of a run that is hosted on this machine; `train` sets it. */
   readonly runFolder?: string;

@@ -10,7 +10,7 @@ import { collect, exitOnStdinCloseOption, whole, withAddress } from '../common/a
 import { type CommandContext, type Registrar, stopSignalFor } from '../common/context.ts';
 import { ask, printResult } from '../community/ask.ts';
 import { registerBackup } from '../community/backup.ts';
-import { proposeProviders, registerMachines } from '../community/machines.ts';
+import { registerMachines } from '../community/machines.ts';
 import { addOperatorCommands } from '../community/operator.ts';
 import { addPeopleCommands } from '../community/people.ts';
 import { serveMany } from './serve.ts';
@@ -29,13 +29,13 @@ export function registerCommunity({ command, finish, context }: Registrar): void
   const community = command(
     'community',
     'run one server on which tenants submit jobs and providers train them',
-    '  heliotrope community serve --providers approved --host 0.0.0.0\n  heliotrope community machines invite lab-pc\n  heliotrope community invite alice --credits 100\n  heliotrope community set alice --add-credits 50\n  heliotrope community jobs',
+    '  heliotrope community serve --host 0.0.0.0\n  heliotrope community machines invite lab-pc\n  heliotrope community invite alice --credits 100\n  heliotrope community set alice --add-credits 50\n  heliotrope community jobs',
   );
   withAddress(community.command('serve').description('start the market and the host on one port'), 7_420)
     .addOption(
       new Option(
         '--providers <mode>',
-        "which machines get jobs and tenants' data: those that you invite or approve, or any; default: the stored choice, else open",
+        "which machines get jobs and tenants' data: those that you invite or approve, or any; default: the stored choice, else approved",
       ).choices(PROVIDER_MODES),
     )
     .option('--free', 'charge nothing; jobs start in the order of fair shares')
@@ -87,7 +87,7 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
           [context.runs, ...(options.dataRoot ?? [])],
           context.environment,
         );
-  const providers = options.providers ?? (await proposeProviders(context, store !== undefined));
+  const { providers } = options;
   const { lease, storePatience } = SERVE_DEFAULTS;
   return serveMany(
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },

@@ -85,6 +85,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
       collect,
     )
     .addOption(reconnectTimeoutOption(JOIN_DEFAULTS.patience))
+    .option('--allow-unmasked', 'send updates or scores of --data that neither masks nor noise protect')
     .option('--no-evaluate', 'do not run validation on this island')
     .addOption(
       new Option('--role <role>', 'role in reinforcement learning (default: chosen by the host)')

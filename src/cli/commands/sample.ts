@@ -138,4 +138,5 @@ function recordOf(folder: string, prompt: string): { expected?: string | undefin
 }
 
 /** The run's sample prompt, or a generic one for a model folder without a run file. */
-const promptOf = (folder: string): string => jobOf(folder)?.sample.prompt ?? 'The';
+const promptOf = (folder: string): string =>
+  jobOf(folder)?.sample.prompt ?? readSummary(folder)?.samples?.prompt ?? 'The';

@@ -1,14 +1,10 @@
-/** `community machines`, `community groups` and `community providers`. */
-import { existsSync } from 'node:fs';
 import { Argument, type Command } from 'commander';
 import { machineStateText, PROVIDERS_TEXT } from '../../api-schemas/machine-text.ts';
 import type { InvitedMachine, MachineChange, MachineList, MachineView } from '../../api-schemas/machines.ts';
-import { communityFolder } from '../../host/community/community.ts';
 import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
-import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, type Registrar, tell } from '../common/context.ts';
 import { ask, printResult } from './ask.ts';
 
@@ -28,18 +24,6 @@ interface InviteOptions {
 const MACHINES = '/v1/operator/machines';
 const INVITATIONS = '/v1/operator/machine-invitations';
 const GROUPS = '/v1/operator/machine-groups';
-
-/**
- * Proposes approval at a server's first start on a terminal.
- * @param isShared whether the host uses a cluster's database, whose stored choice a "no" must not replace
- */
-export async function proposeProviders({ runs }: CommandContext, isShared: boolean): Promise<ProviderMode | undefined> {
-  const confirm = confirmation(undefined);
-  if (confirm === undefined || existsSync(communityFolder(runs))) return undefined;
-  tell("A machine that trains a job receives the tenant's data.");
-  if (await confirm('Give jobs only to machines that you invite or approve?')) return 'approved';
-  return isShared ? undefined : 'open';
-}
 
 const withDetails = (command: Command): Command =>
   command

@@ -41,7 +41,7 @@ export async function communityQuickstart(
   const community = new LocalCommunity(scratchFolder(tmpdir(), 'heliotrope-community'), signal);
   try {
     tell('1. The operator starts a server, which gives jobs only to approved machines.');
-    const server = community.start('operator', ['community', 'serve', '--providers', 'approved', '--port', '0']);
+    const server = community.start('operator', ['community', 'serve', '--port', '0']);
     const operatorLink = await community.firstLine(server);
 
     tell('\n2. Two simulated homes join with invitations, and measure their speed.');

@@ -2,6 +2,7 @@
 
 import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import type { Sweep, SweepTrial } from '../../api-schemas/sweeps.ts';
+import { totalEpsilonText } from '../../api-schemas/sweeps.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { lossFigure } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
@@ -35,6 +36,7 @@ export function sweepLines(sweep: Sweep): readonly string[] {
     ...table.map((row) => `  ${row.map((cell, column) => cell.padEnd(widths[column]!)).join('  ')}`.trimEnd()),
     ...trials.flatMap(({ name, error }) => (error === null ? [] : [`${name}: ${error.what} ${error.remedy}`])),
     ...(budgetMicro === null ? [] : [`Spent ${formatCredits(spentMicro)} of ${formatCredits(budgetMicro)} credits.`]),
+    ...(sweep.epsilon == null ? [] : [totalEpsilonText(sweep.epsilon)]),
     ...(incomparable === null ? [] : [`The trials are not ranked, because ${incomparable}.`]),
     ...(best === undefined
       ? []

@@ -128,7 +128,7 @@ const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => 
 };
 
 /** The numbers of islands and the weights with which a masked sum hides each update. */
-function secureRules(job: Job): readonly Rule[] {
+export function secureRules(job: Job): readonly Rule[] {
   const { outer, islands } = job;
   const { secureAggregation, sampling, siteWeights } = outer;
   const kind = runKindOf(job);

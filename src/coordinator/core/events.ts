@@ -136,6 +136,7 @@ export type Event =
       readonly correct?: number | undefined;
       readonly metrics?: SiteMetrics | undefined;
       readonly base?: BaseStorage | undefined;
+      readonly masked?: string | undefined;
     }
   | { readonly kind: 'saved'; readonly island: string; readonly checkpoint: string }
   /** The island has rotated the key from which its secure aggregation masks derive. */

@@ -7,6 +7,7 @@ import { explainedStatus } from '../../protocol/status.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
+import { masksScores } from '../core/faults/conduct.ts';
 import { suspensionOf, usesTaken } from '../core/faults/index.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/membership/admission.ts';
 import { heartbeatTimeoutOf } from '../core/membership/heartbeats.ts';
@@ -280,7 +281,8 @@ export class Handshake {
     const loadsOwnData = runKindOf(job).name === 'external';
     const hasHeldOut = data !== undefined || loadsOwnData || hasOwn || hello.capabilities.includes('files');
     const isOff = runKindOf(job).name === 'built-in' && settings.evaluation.parts === 0;
-    peer.evaluates = hello.evaluates && hasHeldOut && !isOff;
+    const isExposed = masksScores(settings) && !hello.capabilities.includes('masked-scores');
+    peer.evaluates = hello.evaluates && hasHeldOut && !isOff && !isExposed;
     peer.masking = settings.outer.secureAggregation === undefined ? undefined : hello.masking;
     const { host, engine, threads, place, publicProfile } = hello;
     const through = peer.relay === undefined ? {} : { relay: peer.relay };

@@ -86,6 +86,7 @@ export interface Trial {
   readonly values: Readonly<Record<string, unknown>>;
   readonly earlyStopping: boolean;
   readonly incomparable: string | null;
+  readonly epsilon?: number | null;
   /** The rungs of successive halving at which the trial has been ranked. */
   readonly rungs: number;
   /** Micro-credits received from other trials. */

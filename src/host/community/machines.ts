@@ -48,9 +48,12 @@ export async function prepareRegistry(
   market: MarketHost,
   providers: ProviderMode | undefined,
 ): Promise<void> {
+  // A server that was in use without a choice stays open, or its jobs would lose their machines.
+  const isNew = (await services.tenants.all()).length === 0;
   await market.administer((context) => {
     openRegistry(context);
-    if (providers !== undefined) setProviderMode(context, providers);
+    const mode = providers ?? (isNew && enrollmentOf(context.market).providers === null ? 'approved' : undefined);
+    if (mode !== undefined) setProviderMode(context, mode);
   });
   await copyRevocations(services, market);
 }

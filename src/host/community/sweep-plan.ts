@@ -1,3 +1,4 @@
+import { totalEpsilonText } from '../../api-schemas/sweeps.ts';
 import { trialError } from '../../config/sweep.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
@@ -62,7 +63,11 @@ export async function quotedWork(
       order: { ...largest.order, islands: largest.order.islands * parallel },
     },
     totalSteps,
-    notices: [...new Set([...read.values()].flatMap(({ notices }) => notices)), scope],
+    notices: [
+      ...new Set([...read.values()].flatMap(({ notices }) => notices)),
+      scope,
+      ...(sweep.epsilon === null ? [] : [totalEpsilonText(sweep.epsilon)]),
+    ],
     whyUnverified: [...read.values()].find(({ whyUnverified }) => whyUnverified !== null)?.whyUnverified ?? null,
     trials: plans.length,
     parallel,

@@ -57,14 +57,14 @@ export class Sweeps {
 
   /** @returns the first trial */
   async #add(caller: string, request: JobRequest, file: TenantSweep): Promise<JobRecord> {
-    const { trials, earlyStopping, incomparable } = file;
+    const { trials, earlyStopping, incomparable, epsilon } = file;
     const whole = await this.#jobs.draft(caller, request, trials.length);
     const sweep = newSweepId(caller);
     const rows = await Promise.all(
       trials.map(async ({ values, text }, index) => {
         const [id, { pem, publicKey }] = [trialIdOf(sweep, index), await newIdentity()];
         const budgetMicro = whole.budgetMicro === null ? null : Math.floor((whole.budgetMicro + index) / trials.length);
-        const shared = { sweep, name: whole.name, earlyStopping, incomparable };
+        const shared = { sweep, name: whole.name, earlyStopping, incomparable, epsilon };
         const job: JobRecord = {
           ...whole,
           ...transferOf({ id }, budgetMicro ?? 0),
@@ -99,7 +99,7 @@ export class Sweeps {
         async (job): Promise<SweepTrial> => ({ ...(await this.#jobs.get(caller, job.id)), values: job.trial!.values }),
       ),
     );
-    const { name, earlyStopping, incomparable } = records[0]!.trial!;
+    const { name, earlyStopping, incomparable, epsilon = null } = records[0]!.trial!;
     const sum = (of: (trial: SweepTrial) => number | null): number | null =>
       trials.every((trial) => of(trial) === null) ? null : trials.reduce((all, trial) => all + (of(trial) ?? 0), 0);
     const isEnded = trials.every(({ endedAtS }) => endedAtS !== null);
@@ -112,6 +112,7 @@ export class Sweeps {
       endedAtS: isEnded ? Math.max(...trials.map(({ endedAtS }) => endedAtS!)) : null,
       earlyStopping,
       incomparable,
+      epsilon,
       best: incomparable === null ? bestOf(trials, isEnded) : null,
       budgetMicro: sum(({ budgetMicro }) => budgetMicro),
       spentMicro: sum(({ spentMicro }) => spentMicro)!,

@@ -332,12 +332,13 @@ export const outerFields = {
         .literal('all')
         .optional()
         .describe(
-          'Islands that hold the secret shares for unmasking. all: every island, up to 128, so that a third of them would have to collude with the coordinator. Default: ten islands, or about 70 in a sum of more than 128.',
+          'Islands that hold the secret shares for unmasking. all: every island, up to 128, so that a third of them would have to collude with the coordinator. Default: all in a run of up to 128 islands, and otherwise about 70.',
         ),
     })
+    .or(z.literal(false).transform(() => undefined))
     .optional()
     .describe(
-      'Secure aggregation: the coordinator learns only the weighted mean of the updates. Needs outer.averaging mean and outer.upCodec f32.',
+      "Secure aggregation: the coordinator learns only the weighted mean of the updates, and the sum of the sites' scores. Needs outer.averaging mean and outer.upCodec f32. Default: on with data.private and three or more islands, unless another setting rules it out. With false, each site must agree to unmasked updates.",
     ),
   differentialPrivacy: differentialPrivacySchema
     .optional()

@@ -46,11 +46,12 @@ export class ProviderRun {
     this.#quota = new DiskQuota(state, options.site.name);
     this.#maxBytes = 1e9 * options.site.machine.diskGB;
     this.cacheBytes = Math.min(options.cacheBytes, DATA_CACHE_SHARE * this.#maxBytes);
-    this.baseCache = new BaseCache(baseCacheFolder(state), (baseBytes) => {
+    const makeRoom = (baseBytes: number): void => {
       // The review only estimates the form in which the base is stored.
       this.#requireQuota(baseBytes);
       this.#trim(baseBytes + this.#need.stateBytes + this.cacheBytes, false);
-    });
+    };
+    this.baseCache = new BaseCache(baseCacheFolder(state), makeRoom, true);
   }
 
   /** Call before the model is downloaded. @throws HelioError HELIO-3002 if the run cannot fit in the quota */
@@ -119,6 +120,7 @@ export class ProviderRun {
 
   #trim(reserveBytes: number, keepsBase: boolean): void {
     const keep = { folder: this.#folder, base: keepsBase };
+    orUndefined(() => this.baseCache.removePrivate());
     const freedBytes = this.#quota.trim(this.#maxBytes - reserveBytes, keep, Date.now());
     if (freedBytes > 0) this.#options.say(`deleted ${bytes(freedBytes)} that earlier runs had left`);
   }

@@ -5,8 +5,10 @@ import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts'
 import { checkDpSgdSplit, readExamples, refuseEmptyDpSgdShard } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
 import { type ExamplePreparation, openValidationExamples } from '../../data-loading/run-data.ts';
+import { columnFinder } from '../../formats/cells.ts';
 import { heldOutShare, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { encodingNotices, piecewiseFor } from './table-encoding.ts';
 import { trainingHash } from './training-files.ts';
@@ -17,6 +19,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const read = await readExamples(job, files, given);
   const { set, layout, channels, format, listing, notices = [], readings, training, validation } = read;
   const trainingSha256 = await checkedTraining(job, files, given, { ...read, targets: set.targets });
+  if (given === undefined && layout !== undefined) refusePersonalValues(job, layout, set.count);
   const known = given?.kind === 'table' || given?.kind === 'images' ? given : undefined;
   // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
@@ -62,7 +65,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
       ...(separate?.notices ?? []).map((notice) => `data.validation: ${notice}`),
       ...(separate && trainingKeys ? sharedExampleNotices(trainingKeys, exampleKeys(separate.set)) : []),
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
-      ...(job.data.private ? disclosureNotices(layout, set.count) : []),
+      ...(job.data.private ? disclosureNotices(layout) : []),
       ...(isNewTable ? encodingNotices(job, layout) : []),
     ],
   };
@@ -93,22 +96,29 @@ export async function checkedTraining(
 }
 
 /** Warns that a private table's category names, means and standard deviations are sent to every site. */
-function disclosureNotices(layout: TableLayout | undefined, rows: number): readonly string[] {
+function disclosureNotices(layout: TableLayout | undefined): readonly string[] {
   if (layout === undefined) return [];
-  const named = [...layout.features, ...layout.targets].flatMap((column) =>
-    column.kind === 'category' ? [column] : [],
-  );
-  const single = named.find(({ values }) => values.length > FEW_CLASSES && 2 * values.length > rows);
+  const named = [...layout.features, ...layout.targets].filter(({ kind }) => kind === 'category');
   const categories =
     named.length === 0 ? '' : `the category names in ${named.map(({ name }) => name).join(', ')}, and `;
   return [
     `every site receives ${categories}the mean and standard deviation of each numeric column of this table: use synthetic rows in it`,
-    ...(single === undefined
-      ? []
-      : [
-          `${single.name} has ${single.values.length} different names in ${rows} rows, AND EVERY SITE RECEIVES THEM: remove the column if they identify people`,
-        ]),
   ];
+}
+
+/** @throws HelioError HELIO-1003 if the sites would receive a feature's values, of which most occur in one row only */
+function refusePersonalValues({ data }: Job, { features }: TableLayout, rows: number): void {
+  if (!data.private || !('table' in data)) return;
+  const declared = columnFinder(Array.isArray(data.columns) ? [] : Object.keys(data.columns ?? {}));
+  for (const column of features) {
+    const count = column.kind === 'category' && declared(column.name) === -1 ? column.values.length : 0;
+    if (count > FEW_CLASSES && 2 * count > rows)
+      throw new HelioError(
+        'HELIO-1003',
+        `The column ${column.name} has ${count} different values in ${rows} rows, and every site would receive them.`,
+        'If they identify people, give the column the type ignore in data.columns. Otherwise give it the type category.',
+      );
+  }
 }
 
 /** Warn if a numeric target is read as more classes than this (the ten digits): regression was probably meant. */

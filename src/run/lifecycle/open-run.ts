@@ -109,7 +109,7 @@ export async function openRun(
   const moved = (file: string): string => portablePath(path.relative(folder, placeOf(file)));
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
-    storeJob(folder, { ...kept, tokenizer: storedTokenizer(kept) });
+    storeJob(folder, withOwnPrompt({ ...kept, tokenizer: storedTokenizer(kept) }, chosen));
     if (prepared !== undefined) await preparer.save(folder, prepared);
   } catch (error) {
     releaseRun({ ...made, prepared });
@@ -119,6 +119,12 @@ export async function openRun(
   const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
   return { prepared: keptAs === undefined ? prepared : { ...prepared, job: current }, ...made, isResumed: false };
 }
+
+/** The default prompt is a held-out record, which does not belong among the settings. A resume finds it again. */
+const withOwnPrompt = (job: Job, { sample }: Job): Job => ({
+  ...job,
+  sample: { ...job.sample, prompt: sample.prompt },
+});
 
 /** Closes the files of a run's model, and unlocks its folder. */
 export function releaseRun({ prepared, unlock }: NewRunFolder & { readonly prepared?: PreparedRun | undefined }): void {
@@ -174,7 +180,7 @@ async function reopen(
     refuseLostRunId(folder);
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
     if (job.stop.epochs !== undefined && 'prepared' in opened) {
-      storeJob(folder, opened.prepared.job);
+      storeJob(folder, withOwnPrompt(opened.prepared.job, job));
       // A host would otherwise parse the new file itself.
       await preparer.readJob(folder);
     }

@@ -78,7 +78,8 @@ export async function sampleBoth(
   const samples = await (saved !== undefined && (isLarge || hasForeignTokenizer(prepared))
     ? sampleInThread(prepared, after, saved, mergedInto, settings)
     : engineSamples(tokenizer, initialParameters(prepared), trained, settings));
-  return { ...samples, ...(expected !== undefined && { expected }), ...(system !== undefined && { system }) };
+  const record = { ...(expected !== undefined && { expected }), ...(system !== undefined && { system }) };
+  return { prompt: options.prompt, ...samples, ...record };
 }
 
 /** Linux kills a process that takes too much memory, and the run would end without its summary. */

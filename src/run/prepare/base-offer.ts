@@ -64,7 +64,8 @@ export async function offerBase(prepared: PreparedRun, frozen: BasePayload, sign
     local === undefined ? hashInTurn(frozen, signal) : hashOfFiles(frozen, frozenTensors(prepared)!, signal),
   );
   if (local !== undefined) recordLocalBase(stateFolder(process.env), hash, local);
-  return { bytes: frozen.length, ...(hub && { hub }), hash };
+  const isPrivate = hubNameOf(prepared.job.model.base!) === undefined;
+  return { bytes: frozen.length, ...(hub && { hub }), ...(isPrivate && { isPrivate }), hash };
 }
 
 async function hashOf(folder: string, frozen: Payload, compute: () => Promise<string>): Promise<string> {

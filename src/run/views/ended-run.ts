@@ -35,9 +35,10 @@ export async function openEndedRun(
   hosted = isHosted(folder),
 ): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
-  const job = storedJobOf(folder);
+  const file = storedJobOf(folder);
   // If another process has resumed the run, its summary is outdated.
   const summary = hosted ? undefined : readSummary(folder);
+  const job = { ...file, sample: { ...file.sample, prompt: file.sample.prompt ?? summary?.samples?.prompt } };
   const costs = readStoredCosts<Machine>(folder);
   const startedAt = summary?.startedAt ?? costs.startedAt;
   const startedAtS = startedAt === undefined ? changedAtS(path.join(folder, 'run.yaml')) : Date.parse(startedAt) / 1000;

@@ -68,6 +68,7 @@
       { name: 'Trials ended', value: integer(ended), note: `of ${trials.length}` },
       { name: 'Stopped early', value: earlyStopping ? integer(pruned) : 'off' },
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
+      ...(sweep.epsilon == null ? [] : [{ name: 'Total ε', value: String(Number(sweep.epsilon.toPrecision(4))), note: 'of all trials' }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh), quality: sweep.energyQuality },
       { name: 'Emissions', value: emissions === undefined ? '–' : gramsCO2e(emissions.gCO2e), note: emissions?.method },
     ];

@@ -32,6 +32,7 @@ class Request:
     state: Path | None = None
     patience_s: float = 3600.0
     evaluates: bool = True
+    allows_unmasked: bool = False
     compile: bool | None = None
     quiet: bool = False
     # Use the run's precision and the original base, even if the device has a faster way.
@@ -68,6 +69,7 @@ def run_island(request: Request) -> str:
         site=request.site,
         quiet=request.quiet,
         data=identify_data(request.data) if request.data is not None and ranks.is_first else None,
+        allows_unmasked=request.allows_unmasked,
         follows_ranges=request.data is None,
     )
     counter = ReportedTokens()

@@ -21,6 +21,7 @@ from heliotrope.privacy.ledger_file import earlier_epsilon_in
 
 # The δ at which the total is shown if the run has none.
 _DELTA = 1e-5
+_FEDERATED = ("fedavg", "fedavgm", "fedadam", "fedyogi", "fedprox", "scaffold")
 
 
 class Disclosure:
@@ -87,6 +88,16 @@ class Disclosure:
         is_masked = "secureAggregation" in outer
         self.challenged(welcome["run"], is_masked)
         self._noise = site_noise_of(outer)
+        if not (is_masked or self.is_noisy or self._options.allows_unmasked) and self._is_site(
+            welcome["job"]
+        ):
+            consent = "pass allow_unmasked=True" if self._options.describes else "add --allow-unmasked"
+            raise HelioError(
+                "HELIO-4011",
+                "The run does not mask updates, so its host could partly reconstruct this site's records. "
+                "No update was sent.",
+                f"To agree, {consent}. Or ask the host for secure aggregation, which needs three sites.",
+            )
         if self._ledger is not None and not self._is_welcomed:
             merges = math.ceil(welcome["job"]["stop"]["steps"] / outer["innerSteps"])
             self._ledger.admit(self._noise, merges, self._options.adds_noise)
@@ -101,6 +112,13 @@ class Disclosure:
         if (is_masked or self.is_noisy) and not self._is_welcomed:
             self._say(self._notice(is_masked))
         self._is_welcomed = True
+
+    def _is_site(self, job: Message) -> bool:
+        """Every run of own loops counts as private, so only its strategy or named data show a federation."""
+        data = self._options.data
+        if data is None or not job["data"].get("private"):
+            return False
+        return data != UNNAMED or job["outer"].get("strategy") in _FEDERATED
 
     def reported_examples(self, outer: Message, examples: int | None) -> int | None:
         """The number of training examples for the host, if the run weights sites by it."""

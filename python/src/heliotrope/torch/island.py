@@ -56,6 +56,7 @@ def join(
     data: str | Path | None = None,
     privacy_engine: Any = None,
     require_secure_aggregation: bool = False,
+    allow_unmasked: bool = False,
     quiet: bool = False,
     patience_s: float | None = None,
 ) -> Island:
@@ -88,6 +89,8 @@ def join(
         without it share one total.
     :param privacy_engine: the loop's Opacus `PrivacyEngine`, whose steps the ledger records
     :param require_secure_aggregation: refuse a run that does not mask updates
+    :param allow_unmasked: agree to a federation (a FedAvg strategy, or any run with `data`) that neither masks
+        updates nor adds noise
     :param quiet: print only errors
     :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
@@ -131,6 +134,7 @@ def join(
         data=identify_data(Path(data)) if data is not None and ranks.is_first else UNNAMED,
         adds_noise=private is not None,
         requires_masking=require_secure_aggregation,
+        allows_unmasked=allow_unmasked,
     )
     loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state, private, examples)
     counter: Counter = (

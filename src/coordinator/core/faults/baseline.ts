@@ -10,6 +10,7 @@ import {
   changeConduct,
   changeWatch,
   isProven,
+  masksScores,
   mergedSince,
   namesOf,
   type Run,
@@ -35,8 +36,8 @@ import { type Ballot, hasRisen, hasRisenClearly, spikeAfter, type Vote, verdictO
 
 /** Acts on each validation's verdict: a better model becomes the baseline, and a lasting spike is undone. */
 
-/** The name of the host's vote. Island names are not empty. */
-const HOST = '';
+/** The name of the host's vote, on its own data or on the sites' masked scores. Island names are not empty. */
+export const HOST = '';
 
 type Result = Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'>;
 
@@ -60,24 +61,31 @@ const isJudged = ({ settings, state }: Run): boolean =>
 /** Judges a completed validation. @param result null if the loss is not finite */
 export function judgeValidation(tx: Transition, evaluation: Evaluation, result: Result | null): void {
   if (!isJudged(tx)) return;
-  const scores = recordScores(tx, evaluation);
-  const { merges, runStep, label } = evaluation;
-  if (tx.settings.evaluation.hasReference !== true)
-    judge(tx, { merges, runStep, isFinal: label === 'after' }, result, scores);
+  const { merges, runStep, label, masked, parts } = evaluation;
+  const scores = masked === undefined ? recordScores(tx, evaluation) : undefined;
+  if (tx.settings.evaluation.hasReference === true) return;
+  const at = { merges, runStep, isFinal: label === 'after' };
+  judge(tx, at, result, scores ?? hostVote(tx, at, result, parts[0]!.answers[0]!.tokens));
 }
 
 /** On a reference validation set, the host's vote is the only one. */
 export function judgeHostValidation(tx: Transition, event: FaultEvent & { readonly kind: 'host-validated' }): void {
-  const { merges, runStep, loss, accuracy } = event;
+  const { loss, accuracy } = event;
   if (!isJudged(tx)) return;
   const result = loss === null || loss > MAX_LOSS ? null : { loss, accuracy };
+  judge(tx, event, result, hostVote(tx, event, result, 1));
+}
+
+/** @param examples another number than before starts the comparison anew */
+function hostVote(tx: Transition, { merges, runStep }: HostValidation, result: Result | null, examples: number) {
   const losses = trainingIslands(tx.state).flatMap((island) => trainingLossOf(island) ?? []);
   const paired = pairedWith(tx.settings, HOST, watchOf(tx).hostScore, {
-    ...{ merges, runStep, accuracy, parts: result && { 0: [result.loss, 1] } },
+    ...{ merges, runStep, accuracy: result?.accuracy ?? null },
+    parts: result && { 0: [result.loss * examples, examples] },
     trainingLoss: losses.length === 0 ? undefined : lowerMedian(losses),
   });
   changeWatch(tx, { hostScore: paired?.score });
-  judge(tx, event, result, paired === undefined ? [] : [paired]);
+  return paired === undefined ? [] : [paired];
 }
 
 const sinceOf = (votes: readonly Vote[]): number => Math.min(...votes.map(({ score }) => score.lowest.merges));
@@ -88,9 +96,10 @@ function ballotOf(run: Run, votes: readonly Vote[], evaluators: number): Ballot 
   const { settings, state } = run;
   const { isNoisy = false, isStrict = false, firstEpochSteps = -1 } = settings.divergence ?? {};
   const hasRise = votes.some(({ score }) => hasRisenClearly(score));
+  const contributors = () => (masksScores(settings) ? [HOST] : namesOf(mergedSince(state, sinceOf(votes))));
   return {
     ...{ votes, evaluators },
-    contributors: !isOwnData(run) ? undefined : hasRise ? namesOf(mergedSince(state, sinceOf(votes))) : [],
+    contributors: !isOwnData(run) ? undefined : hasRise ? contributors() : [],
     run: {
       ...{ isNoisy, isStrict, isFirstEpoch: runStepOf(state) <= firstEpochSteps },
       initial: { loss: state.firstLoss, accuracy: state.firstAccuracy },

@@ -33,6 +33,10 @@ export const validatesOwnData = ({ evaluation, open }: RunSettings): boolean =>
 export const hidesUpdates = ({ outer }: RunSettings): boolean =>
   (outer.secureAggregation ?? outer.differentialPrivacy) !== undefined;
 
+/** Whether the host sees only the sum of the sites' validation results. */
+export const masksScores = ({ outer, evaluation }: RunSettings): boolean =>
+  evaluation.own === true && outer.secureAggregation !== undefined;
+
 /** Whether islands validate on arrival. Sites reveal no further result under client sampling or a privacy mechanism. */
 export function asksArrivals(run: Run): boolean {
   const { divergence, evaluation, outer, open } = run.settings;

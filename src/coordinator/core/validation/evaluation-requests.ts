@@ -1,3 +1,4 @@
+import { masksScores } from '../faults/conduct.ts';
 import { asksArrivals, changeConduct, scoreOf } from '../faults/index.ts';
 import { isPlanned, isUntried, markNewcomer } from '../membership/newcomers.ts';
 import { validationPanel } from '../membership/sampling.ts';
@@ -56,9 +57,17 @@ export function ask(tx: Transition, able: readonly Island[]): void {
   });
   setParts(tx, parts);
   const asksMetrics = metricsShape(tx, evaluation) === undefined ? {} : { metrics: true };
+  const sum = evaluation.masked && { sum: evaluation.masked.sum };
   for (const [island, mine] of assigned) {
     sendLatest(tx, island);
-    tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length, ...asksMetrics });
+    tx.send(island, {
+      kind: 'evaluate',
+      evaluation: evaluation.id,
+      parts: mine,
+      of: parts.length,
+      ...asksMetrics,
+      ...sum,
+    });
   }
 }
 
@@ -168,7 +177,7 @@ export function backUpEvaluators(tx: Transition, island: string): void {
   const { evaluation } = tx.state;
   if (evaluation?.label !== 'before' || tx.settings.open === undefined || !tx.islandOf(island).evaluates) return;
   // With private data, each part is one site's.
-  if (tx.settings.evaluation.own === true && evaluation.parts.length > 1) return;
+  if (masksScores(tx.settings) || (tx.settings.evaluation.own === true && evaluation.parts.length > 1)) return;
   const answered = answerersOf(evaluation);
   const mine: number[] = [];
   const parts = evaluation.parts.map((part, index) => {

@@ -1,4 +1,5 @@
 import type { BaseStorage } from '../../../protocol/base-storage.ts';
+import type { ScoreSum } from '../../../protocol/secure-sum.ts';
 import type { SiteMetrics } from '../../../protocol/site-metrics.ts';
 
 /** The state of a validation in progress, as plain JSON. The logic is in `evaluation.ts`. */
@@ -18,6 +19,10 @@ export interface Evaluation {
   readonly isPast?: true;
   /** Islands that reported a loss that is not finite, or too large to be a result. */
   readonly overflowed?: readonly string[];
+  /** The results of those among them that are sites with a finite loss. The mean over all sites includes them. */
+  readonly outsized?: readonly PartAnswer[];
+  /** With masked scores: the request, and the sum of the answers so far. Those in `parts` are empty. */
+  readonly masked?: { readonly sum: ScoreSum; readonly total?: string };
 }
 
 export interface EvaluationPart {

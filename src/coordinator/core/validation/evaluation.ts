@@ -1,5 +1,8 @@
+import { MAX_SCORE } from '../../../privacy/secure-sum/scores.ts';
 import type { BaseStorage } from '../../../protocol/base-storage.ts';
 import type { Event } from '../events.ts';
+import { HOST } from '../faults/baseline.ts';
+import { masksScores } from '../faults/conduct.ts';
 import {
   judgeValidation,
   MAX_LISTED,
@@ -9,7 +12,7 @@ import {
   validatesOwnData,
 } from '../faults/index.ts';
 import { countTraining } from '../schedule/schedule.ts';
-import type { RunState } from '../state.ts';
+import type { Island, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';
 import {
   acceptedAnswer,
@@ -35,6 +38,7 @@ import {
 } from './evaluation-requests.ts';
 import type { Evaluation, EvaluationPart } from './evaluation-state.ts';
 import { limitStartDelay, recordDuration, recordLateDuration } from './evaluation-timeouts.ts';
+import { openedScores, withMaskedAnswer, withScoreSum } from './masked-scores.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
 import { siteTotalsOf } from './site-totals.ts';
 import { combineSources, recheckSources } from './source-losses.ts';
@@ -98,6 +102,7 @@ const deadlineOf = ({ nowMs, settings }: Transition): number =>
 const NO_EVALUATOR =
   "no connected island can evaluate the model: all joined with --no-evaluate, have no validation data, or the run's data are private and stay on the host's disk";
 
+const NO_SCORES = 'the sites send no scores, which differential privacy would not cover';
 const NO_SCORED_TOKENS =
   'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
@@ -105,13 +110,7 @@ const NO_SCORED_TOKENS =
 export function advanceEvaluation(tx: Transition): void {
   const before = tx.state.evaluation;
   if (before === null || tx.nowMs < before.nextLookMs) return;
-  if (hasOverflowed(tx, before)) {
-    giveUp(tx, before, `the loss is not finite or above ${MAX_LOSS}`);
-    // The last loss describes earlier weights, and must not become the run's result.
-    if (tx.settings.divergence === undefined || before.label === 'after')
-      tx.update({ lastLoss: null, lastAccuracy: null });
-    return judgeValidation(tx, before, null);
-  }
+  if (hasOverflowed(tx, before)) return giveUpOverflowed(tx, before);
   if (tx.nowMs >= before.untilMs) {
     if (!awaitsInitialLoss(tx, before)) return giveUp(tx, before, 'no island answered in time');
     tx.update({ evaluation: { ...before, untilMs: deadlineOf(tx) } });
@@ -121,6 +120,7 @@ export function advanceEvaluation(tx: Transition): void {
   if (isUnderWay(tx.state.evaluation!)) return scheduleCheck(tx);
   const able = evaluators(tx);
   if (before.isPast === true) return concludePast(tx, able.length);
+  if (masksScores(tx.settings)) return advanceMasked(tx, able);
   if (able.length === 0 && countTraining(tx.state) > 0) return giveUp(tx, before, NO_EVALUATOR);
   ask(tx, able);
   const { parts } = tx.state.evaluation!;
@@ -132,6 +132,42 @@ export function advanceEvaluation(tx: Transition): void {
   if (tx.state.evaluation!.parts.some(isOpen)) return scheduleCheck(tx);
   // No other island is available to cross-check the validation result.
   conclude(tx);
+}
+
+/** Only the sites of the first request can answer, so a validation that one of them misses has no result. */
+function advanceMasked(tx: Transition, able: readonly Island[]): void {
+  const evaluation = tx.state.evaluation!;
+  if (evaluation.masked !== undefined) return concludeMasked(tx, evaluation);
+  if (countTraining(tx.state) === 0) return scheduleCheck(tx);
+  const planned = withScoreSum(tx, evaluation, able);
+  if (planned === undefined) return giveUp(tx, evaluation, 'too few sites validate to mask their scores');
+  tx.update({ evaluation: planned });
+  const summed = new Set(planned.masked!.sum.sites.map(({ island }) => island));
+  ask(
+    tx,
+    able.filter(({ name }) => summed.has(name)),
+  );
+  scheduleCheck(tx);
+}
+
+function concludeMasked(tx: Transition, evaluation: Evaluation): void {
+  const pooled = openedScores(tx, evaluation);
+  if (pooled === undefined) return giveUp(tx, evaluation, 'the masked scores of a site are missing');
+  const { lossSum, tokens, correct = null, metrics, examples, sites } = pooled;
+  if (tokens === 0) return giveUp(tx, evaluation, NO_SCORES);
+  if (lossSum >= MAX_SCORE) return giveUpOverflowed(tx, evaluation);
+  const answers = [{ island: HOST, lossSum, tokens, correct }];
+  tx.update({ evaluation: { ...evaluation, parts: [{ wanted: 1, asked: [], answers, passed: [] }] } });
+  if (metrics !== undefined) tx.update({ siteTotals: { merges: evaluation.merges, totals: metrics, examples, sites } });
+  conclude(tx);
+}
+
+function giveUpOverflowed(tx: Transition, evaluation: Evaluation): void {
+  giveUp(tx, evaluation, `the loss is not finite or above ${MAX_LOSS}`);
+  // The last loss describes earlier weights, and must not become the run's result.
+  if (tx.settings.divergence === undefined || evaluation.label === 'after')
+    tx.update({ lastLoss: null, lastAccuracy: null });
+  judgeValidation(tx, evaluation, null);
 }
 
 /** A public run needs its initial loss, and gains nothing by starting with islands that still validate or hang. */
@@ -150,7 +186,8 @@ export function overtakeEvaluation(tx: Transition): void {
 
 /** Finishes an evaluation that a merge has overtaken, or drops it if results are missing. */
 function concludePast(tx: Transition, islands: number): void {
-  const { parts } = tx.state.evaluation!;
+  const { parts, masked } = tx.state.evaluation!;
+  if (masked !== undefined) return concludeMasked(tx, tx.state.evaluation!);
   const isWhole =
     !parts.some(isOpen) && withRechecks(tx, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
   // No island can evaluate another's private data, so a partial result is accepted.
@@ -204,6 +241,16 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   const wasAsked = request !== undefined || part.passed.includes(island);
   if (!wasAsked || part.answers.some((answer) => answer.island === island)) return;
   const asked = part.asked.filter((other) => other !== request);
+  if (evaluation.masked !== undefined && event.masked !== undefined) {
+    const answered = { ...part, asked, answers: [{ island, lossSum: 0, tokens: 0, correct: null }] };
+    const [parts, masked] = [
+      evaluation.parts.with(event.part, answered),
+      withMaskedAnswer(evaluation.masked, event.masked),
+    ];
+    tx.update({ evaluation: { ...evaluation, parts, masked, untilMs: deadlineOf(tx) } });
+    return wakeEvaluation(tx);
+  }
+  if (evaluation.masked !== undefined) return giveUp(tx, evaluation, 'a site could not mask its scores');
   const metrics = metricsShape(tx, evaluation) && event.metrics;
   const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }), ...(base && { base }) };
   if (isPlausible(answer)) {
@@ -221,6 +268,13 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
       const overflowed = [...new Set([...(evaluation.overflowed ?? []), island])];
       tx.update({ evaluation: { ...tx.state.evaluation!, overflowed } });
     }
+    if (
+      tx.settings.evaluation.own === true &&
+      lossSum < MAX_SCORE &&
+      isPlausible({ ...answer, lossSum: 0 }) &&
+      tokens > 0
+    )
+      tx.update({ evaluation: { ...tx.state.evaluation!, outsized: [...(evaluation.outsized ?? []), answer] } });
   }
   wakeEvaluation(tx);
 }
@@ -237,7 +291,7 @@ function conclude(tx: Transition): void {
   // With private data, a part has no result if the island that holds the data has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
   const result = combineSources(tx.settings.mixture, all, isBySite);
-  if (result === undefined) return giveUp(tx, evaluation, NO_SCORED_TOKENS);
+  if (result === undefined) return giveUp(tx, evaluation, tx.settings.evaluation.own ? NO_SCORES : NO_SCORED_TOKENS);
   const { loss, tokens, accuracy, robustLoss, limited, sourceLosses } = result;
   const apart = new Set(validatesOwnData(tx.settings) ? [] : parts.flatMap(outliers).map(({ island }) => island));
   for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
@@ -270,8 +324,9 @@ function conclude(tx: Transition): void {
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
   const shape = metricsShape(tx, evaluation);
-  if (shape !== undefined) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
-  const sites = recordSiteResults(tx, parts, label, isBySite);
+  const isMasked = evaluation.masked !== undefined;
+  if (shape !== undefined && !isMasked) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
+  const sites = isMasked ? [] : recordSiteResults(tx, parts, label, isBySite);
   tx.record({
     kind: 'evaluation',
     label,
@@ -293,9 +348,11 @@ function conclude(tx: Transition): void {
  */
 function partsBySite(
   { settings }: Transition,
-  { parts }: Evaluation,
+  { parts, outsized = [] }: Evaluation,
 ): Pick<Evaluation, 'parts'> & { readonly isBySite: boolean } {
-  if (settings.open?.hasOwnValidation !== true) return { parts, isBySite: settings.evaluation.own === true };
+  const more = outsized.map((answer) => ({ ...parts[0]!, answers: [answer] }));
+  if (settings.open?.hasOwnValidation !== true)
+    return { parts: [...parts, ...more], isBySite: settings.evaluation.own === true };
   const { answers } = parts[0]!;
   const isBySite =
     settings.outer.weightByExamples === true || answers.some(({ tokens }) => tokens !== answers[0]!.tokens);

@@ -1,5 +1,6 @@
 import type { Content, EncodedFragment, MaskedFragment, Transfer } from '../../../protocol/frame.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
+import type { ScoreSum } from '../../../protocol/secure-sum.ts';
 import type { Work } from '../../../protocol/work.ts';
 import type { Floats } from '../../../util/floats.ts';
 import type { IslandEffect, Welcome } from '../state.ts';
@@ -38,6 +39,8 @@ export interface SessionHooks {
   onSnapshot?(): Promise<void>;
   /** Customizes the upload of `own`. The first feature that returns a plan is used. */
   planUpload?(effect: IslandEffect & { readonly kind: 'contribute' }, own: Floats): Promise<UploadPlan | undefined>;
+  /** How to add this site's validation result to a secure sum; undefined if it cannot. */
+  scoreMasker?(sum: ScoreSum): Promise<((scores: readonly number[]) => string) | undefined>;
   /** Replaces `IslandExchange.contribute`. The first feature that returns a promise is used. */
   encode?(effect: IslandEffect & { readonly kind: 'contribute' }, own: Floats): Promise<EncodedFragment> | undefined;
   /** Asked repeatedly once the run has ended. The session handles messages until it returns false. */

@@ -6,6 +6,7 @@ import { contextOf, type SumContext } from '../../../privacy/secure-sum/committe
 import { type MaskingKeys, newMaskingKeys } from '../../../privacy/secure-sum/keys.ts';
 import type { MaskingOptions } from '../../../privacy/secure-sum/masked.ts';
 import { isRingConnected } from '../../../privacy/secure-sum/ring.ts';
+import { maskScores } from '../../../privacy/secure-sum/scores.ts';
 import { maskingOf, sharesOf } from '../../../privacy/secure-sum/site.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { base64url, fromBase64, type Identity, isSignedBy, updateText } from '../../../protocol/identity.ts';
@@ -17,6 +18,7 @@ import {
   MAX_COMPLETE_SITES,
   type MaskingKey,
   maskingKeyText,
+  type ScoreSum,
   type Sum,
   trainedSteps,
   unmaskText,
@@ -187,6 +189,21 @@ export class SecAggClient {
     };
   }
 
+  /**
+   * Call it when the request arrives, because the masking key changes with each merge.
+   * @returns undefined if the sum has a key that this site no longer holds
+   * @throws HelioError HELIO-4011 for too few sites, or an unauthentic site
+   */
+  async scoreMasker(
+    { run, outer }: SecureRun,
+    sum: ScoreSum,
+  ): Promise<((scores: readonly number[]) => string) | undefined> {
+    const me = sum.sites.findIndex(({ key }) => key === this.#identity.publicKey);
+    const own = [this.#keys, this.#previousKeys].find((keys) => keys?.public === sum.sites[me]?.masking);
+    await this.#requireSites(run, sum, outer.secureAggregation!.minSites, Number.POSITIVE_INFINITY);
+    return own && ((scores) => maskScores(scores, run, sum, own, me));
+  }
+
   #restore(run: string): void {
     if (this.#restored === run) return;
     const opened = this.#records.openedSums?.read(run);
@@ -216,7 +233,7 @@ export class SecAggClient {
     );
   }
 
-  async #requireSites(run: string, { sites }: Sum, minSites: number, maxSites: number): Promise<void> {
+  async #requireSites(run: string, { sites }: Pick<Sum, 'sites'>, minSites: number, maxSites: number): Promise<void> {
     if (new Set(sites.flatMap(({ key, island }) => (key === this.#identity.publicKey ? island : []))).size > 1)
       throw new HelioError(
         'HELIO-4011',

@@ -59,6 +59,7 @@ function secaggSession(context: SessionContext): SessionHooks {
         beforeUpload: (hash) => context.send({ ...shares, hash }),
       };
     },
+    scoreMasker: (sum) => client.scoreMasker(runAt(0), sum),
     effects: {
       async unmask({ message }) {
         const run = runAt(message.fragment);

@@ -13,6 +13,8 @@ import { fingerprintOf, VerifiedBases } from './verified-bases.ts';
 /** The Python island shares this folder and its rules (`connection/base_cache.py`). */
 const ENTRY = /^([0-9a-f]{64})\.safetensors$/;
 const DOWNLOAD = /^[0-9a-f-]+\.part$/;
+/** Marks the files of a base that belongs to one tenant. */
+const PRIVATE = /^([0-9a-f]{64})\.private$/;
 const SETTINGS = 'limit.json';
 
 /** Two bases of nine billion 16-bit weights. */
@@ -21,6 +23,9 @@ export const DEFAULT_BASE_CACHE_BYTES = 40e9;
 export const IN_USE_MS = 600_000;
 /** A download that has not grown for this long is given up. */
 const ABANDONED_MS = 86_400_000;
+
+/** A provider misses the end of a job that ends without it. A job that only pauses for a night or two keeps its base. */
+const PRIVATE_UNUSED_MS = 3 * 86_400_000;
 
 export interface CachedBase {
   /** The content hash (`protocol/hash.ts`), or the `quantizedName` of a quantized base. */
@@ -48,7 +53,11 @@ export class BaseCache {
   /** Called before a download, with the bytes that it will add. */
   readonly makeRoom: (bytes: number) => void;
 
-  constructor(folder: string, makeRoom: BaseCache['makeRoom'] = () => {}) {
+  /** Whether the machine trains for others, whose private bases leave with their jobs. */
+  readonly #isProvider: boolean;
+
+  constructor(folder: string, makeRoom: BaseCache['makeRoom'] = () => {}, isProvider = false) {
+    this.#isProvider = isProvider;
     this.folder = folder;
     this.verified = new VerifiedBases(folder);
     this.makeRoom = makeRoom;
@@ -146,8 +155,24 @@ export class BaseCache {
     return file;
   }
 
-  /** Deletes a finished run's base if the cache exceeds a limit that its owner has set. The next job may need it. */
+  /** Call before a private base is downloaded. */
+  markPrivate(hash: string): void {
+    if (this.#isProvider) orUndefined(() => writeFileAtomic(path.join(this.folder, `${hash}.private`), ''));
+  }
+
+  /** Deletes the private bases of jobs that have not returned, and that of the finished run with the base `ended`. */
+  removePrivate(ended?: string): void {
+    for (const mark of this.#files(PRIVATE)) {
+      const hash = path.basename(mark.file, '.private');
+      const files = this.#files(new RegExp(`^${hash}[.-]`));
+      const isUnused = files.every(({ usedAtMs }) => Date.now() - usedAtMs > PRIVATE_UNUSED_MS);
+      if (hash === ended || isUnused) this.#remove(files);
+    }
+  }
+
+  /** Deletes a finished run's base if it is private, or exceeds a limit that the cache's owner has set. */
   release(hash: string): void {
+    this.removePrivate(hash);
     const entries = this.list();
     if (entries.reduce((sum, { bytes }) => sum + bytes, 0) > (this.#ownersLimit ?? Infinity))
       this.#remove(entries.filter((entry) => entry.hash === hash));

@@ -58,7 +58,7 @@ export class BaseFiles {
    * @throws HelioError HELIO-3002 if the disk cannot hold it
    */
   async expect(
-    { hash, bytes }: BaseOffer,
+    { hash, bytes, isPrivate }: BaseOffer,
     signal: AbortSignal,
     wanted?: BaseQuantization,
   ): Promise<BaseFile | undefined> {
@@ -66,6 +66,7 @@ export class BaseFiles {
     const quantization = bytes >= MIN_SHARED_BYTES ? wanted : undefined;
     this.#quantized = quantization && { quantization, bytes };
     const name = quantization === undefined ? hash : quantizedName(hash, quantization);
+    if (isPrivate === true) cache?.markPrivate(name);
     const isCached = async (): Promise<boolean> =>
       quantization === undefined ? cache?.use(hash)?.bytes === bytes : this.#openQuantized(name, hash, bytes, signal);
     if (await isCached()) return undefined;

@@ -1,9 +1,12 @@
 import { copyFileSync, existsSync, globSync, readdirSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { BaseCache, baseCacheFolder } from '../../../island/node/storage/base-cache.ts';
 import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
+import { orUndefined } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
+import { stateFolder } from '../../../util/state-folder.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
 import type { LeaseFault, MachineHealth } from '../../core/model/health.ts';
@@ -99,6 +102,7 @@ export class Provider {
     signal.addEventListener('abort', noteLeaving);
     try {
       while (!(this.#isLeaving && this.#islands.size === 0)) {
+        orUndefined(() => new BaseCache(baseCacheFolder(stateFolder(process.env))).removePrivate());
         try {
           // After a sleep, the pending poll's connection is dead, and the market has dropped the offer.
           if (Math.abs(Date.now() - loopedMs) > SLEPT_MS) {

@@ -1,0 +1,26 @@
+/** A federation masks its updates wherever secure aggregation can work. */
+
+import { refusalsOf } from '../../combinations/lookup.ts';
+import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
+import { MAX_COMPLETE_SITES } from '../../protocol/secure-sum.ts';
+import { samplingLimits } from '../checks/federated-checks.ts';
+import { secureRules } from '../checks/outer-checks.ts';
+import { because, type Choices } from './choice.ts';
+import { isStored } from './outer-defaults.ts';
+
+/** Up to this many sites, the default committee is all of them. */
+const COMMITTEE = 10;
+
+/** A user's own loop is left out: the host knows neither the weight of its sites nor the range of their updates. */
+export const mayMask = (file: RunFile): boolean =>
+  file.data?.private === true && file.model.architecture !== 'external' && !isStored(file);
+
+export const worksMasked = (job: Job): boolean =>
+  refusalsOf(job).length === 0 && ![...secureRules(job), ...samplingLimits(job)].some(({ broken }) => broken);
+
+export function committeeDefaults(file: RunFile): Choices {
+  const { islands, outer } = file;
+  const isNeeded = outer.secureAggregation !== undefined && islands > COMMITTEE && islands <= MAX_COMPLETE_SITES;
+  const reason = 'a host could choose a smaller committee that colludes with it';
+  return [isNeeded && !isStored(file) && because(reason, 'outer.secureAggregation', { committee: 'all' })];
+}

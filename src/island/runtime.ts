@@ -52,6 +52,7 @@ export class IslandSession {
   /** Whether the last step was followed by a delay, as under a power limit. */
   #isThrottled = false;
   #isRunPaused = false;
+  #awaitsApproval = false;
 
   constructor(
     platform: IslandPlatform,
@@ -89,6 +90,10 @@ export class IslandSession {
   /** Whether the host has paused the run since this island was last admitted. */
   get isRunPaused(): boolean {
     return this.#isRunPaused;
+  }
+
+  get awaitsApproval(): boolean {
+    return this.#awaitsApproval;
   }
 
   get progress(): { readonly step: number; readonly stepMs: number } {
@@ -250,8 +255,9 @@ export class IslandSession {
 
   #parse(message: CoordinatorMessage): InboundMessage {
     if (message.kind === 'paused') this.#isRunPaused = true;
+    if (message.kind === 'standing') this.#awaitsApproval = message.reason === 'host-is-asked';
     if (message.kind === 'admitted') {
-      this.#isRunPaused = false;
+      this.#isRunPaused = this.#awaitsApproval = false;
       this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
       this.#startup.admitted(message);
     }

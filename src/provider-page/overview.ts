@@ -6,7 +6,6 @@ import { GridEstimate } from '../energy/site/grid-estimate.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { readSourceFailures } from '../energy/sources/source-failures.ts';
 import { pricesSchema } from '../market/core/matching/pricing.ts';
-import type { ExplainedStatus } from '../protocol/status.ts';
 import { readOverride } from '../provider/inputs/manual-override.ts';
 import { measures } from '../provider/inputs/metered-quantities.ts';
 import { activityOf } from '../provider/overview/activity.ts';
@@ -36,7 +35,7 @@ export interface OverviewInput {
   /** The running island's status. */
   readonly status: SiteStatus | undefined;
   /** The page's own readings, used while no island runs. */
-  readonly observed?: { readonly flow: PowerFlow; readonly standing: ExplainedStatus } | undefined;
+  readonly observed?: (Pick<SiteStatus, 'standing' | 'meterWarnings'> & { readonly flow: PowerFlow }) | undefined;
   readonly joined?: JoinedView | undefined;
   readonly warnings?: readonly string[];
 }
@@ -130,6 +129,7 @@ export class OverviewReader {
       },
       warnings: [
         ...warnings,
+        ...(now?.meterWarnings ?? []),
         ...damage,
         ...readSourceFailures(path.join(this.#folder, 'sources'), nowMs),
         ...(status?.mqttProblem === undefined ? [] : [mqttWarning(status.mqttProblem)]),

@@ -1,4 +1,5 @@
 /** Writes the page's form to site.yaml. Only changed values are touched, so comments and other keys stay. */
+
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -11,6 +12,7 @@ import { decodeYaml, tidyYaml } from '../formats/yaml-text.ts';
 import { openNamedMeter, type Settings } from '../meters/index.ts';
 import { withAbsolutePaths } from '../meters/setting-files.ts';
 import { DEFAULT_RESERVE_PERCENT, siteText } from '../provider/setup/site-text.ts';
+import { modeObstacles } from '../provider/site-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { meterChanges } from './meter-form.ts';
@@ -83,7 +85,15 @@ function withForm(source: string, form: SiteForm, folder: string): string {
   const { data: site } = siteSchema.safeParse(document.toJS());
   // Only a first setup can be invalid here. The caller's parser names the value.
   if (site === undefined) return source;
-  applyForm(new Editor(document), site, form, folder);
+  const editor = new Editor(document);
+  applyForm(editor, site, form, folder);
+  // The owner may have removed the equipment that the mode needs.
+  const changed = siteSchema.safeParse(document.toJS()).data;
+  const obstacles = changed && modeObstacles(changed);
+  if (obstacles?.[site.policy.mode] != null) {
+    const mode = (['sun', 'off'] as const).find((each) => obstacles[each] === null);
+    if (mode !== undefined) editor.set(['policy', 'mode'], mode);
+  }
   if (JSON.stringify(document.toJS()) === unchanged) return source;
   const text = document.toString({ lineWidth: 0 });
   return source.includes('\r\n') ? text.replace(/\r?\n/g, '\r\n') : text;
@@ -91,6 +101,12 @@ function withForm(source: string, form: SiteForm, folder: string): string {
 
 function applyForm(editor: Editor, site: Site, form: SiteForm, folder: string): void {
   const before = formOf(site);
+  if (form.quietHours.some(({ index, from, to }) => from === to && from !== before.quietHours[index ?? -1]?.to))
+    throw new HelioError(
+      'HELIO-1006',
+      'Quiet hours that end when they begin would last all day.',
+      'Choose another end. To stop training altogether, choose the mode Off.',
+    );
   applyMachine(editor, site, form);
   applyGridRegion(editor, site, before.gridRegion, form.gridRegion);
   editor.update(['location'], before.location, form.location);

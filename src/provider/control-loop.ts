@@ -169,22 +169,23 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     );
   let device: HomeAssistantDevice | undefined;
   const sayOnce = withoutRepeats(options.say);
+  const view = new MeasuredSite(site, meters, {
+    ...sunOf(site, grid),
+    intensityGPerKWh: () => grid.intensityGPerKWh(Date.now()),
+    pricePerKWh: () => grid.pricePerKWh(Date.now()),
+    ...(evcc === undefined ? {} : { evcc: (nowMs) => ({ state: evcc.state(nowMs), heardMs: evcc.heardMs }) }),
+    idleSinceMs: () => (policy.idleOnly ? idle.idleSinceMs() : undefined),
+    idleProblem: () => idle.problem,
+    machine: () => machine.now,
+    signals: (nowMs, machine, drawsW) => [
+      ...(signals?.signals(nowMs) ?? []),
+      ...(operator?.signals(nowMs, machine, drawsW) ?? []),
+    ],
+    override: () => readOverride(folder, sayOnce),
+    dataThisMonthBytes: () => data.thisMonthBytes,
+  });
   const governor = new Governor({
-    view: new MeasuredSite(site, meters, {
-      ...sunOf(site, grid),
-      intensityGPerKWh: () => grid.intensityGPerKWh(Date.now()),
-      pricePerKWh: () => grid.pricePerKWh(Date.now()),
-      ...(evcc === undefined ? {} : { evcc: (nowMs) => ({ state: evcc.state(nowMs), heardMs: evcc.heardMs }) }),
-      idleSinceMs: () => (policy.idleOnly ? idle.idleSinceMs() : undefined),
-      idleProblem: () => idle.problem,
-      machine: () => machine.now,
-      signals: (nowMs, machine, drawsW) => [
-        ...(signals?.signals(nowMs) ?? []),
-        ...(operator?.signals(nowMs, machine, drawsW) ?? []),
-      ],
-      override: () => readOverride(folder, sayOnce),
-      dataThisMonthBytes: () => data.thisMonthBytes,
-    }),
+    view,
     policy: site.policy,
     timeZone: site.location.timeZone,
     nowMs: Date.now,
@@ -193,7 +194,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     onDecision: (span) => {
       const now = island?.();
       // Waiting for the host or for other islands is not logged, whatever the policy allows. Loading the model is.
-      const isWaiting = now?.isTraining === false && !hasStepped && (now.link === 'lost' || now.engine !== undefined);
+      const isIdle = now?.link === 'lost' || now?.awaitsApproval === true || now?.engine !== undefined;
+      const isWaiting = now?.isTraining === false && !hasStepped && isIdle;
       if (span.toMs > span.fromMs) hasStepped = false;
       latest = { site: span.site, isWaiting };
       if (!isOver)
@@ -230,9 +232,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     governor.tick();
     const { standing } = governor.decision;
     const live = { flow: flow(), island: island?.(), mqttProblem: device?.problem, gridOperator: operator?.standing };
-    saveStatus(() =>
-      statusFile.write(governor, { ...live, machine: machine.now, meters: meters.held().length, part }, Date.now()),
-    );
+    const metered = { meters: meters.held().length, meterWarnings: view.meterWarnings(Date.now()) };
+    saveStatus(() => statusFile.write(governor, { ...live, ...metered, machine: machine.now, part }, Date.now()));
     const status = `${standing.state} ${standing.reason}`;
     if (status === loggedStatus) return;
     loggedStatus = status;

@@ -17,7 +17,11 @@ export interface SiteObserver {
    * The power flows, and what the policy would decide. User activity and external limits are left out.
    * Each call also records whether the surplus is enough to start, for the next island.
    */
-  now(policy: Policy): { readonly flow: PowerFlow; readonly standing: ExplainedStatus };
+  now(policy: Policy): {
+    readonly flow: PowerFlow;
+    readonly standing: ExplainedStatus;
+    readonly meterWarnings: readonly string[];
+  };
   close(): Promise<void>;
 }
 
@@ -51,6 +55,7 @@ export async function observeSite(site: Site, folder: string, say: (sentence: st
       return {
         flow: powerFlowOf(now, false, (quantity) => meters.value(quantity)?.origin.quality === 'measured'),
         standing,
+        meterWarnings: view.meterWarnings(nowMs),
       };
     },
     async close() {

@@ -37,6 +37,7 @@ const statusSchema = z.object({
     .optional(),
   /** Why the MQTT broker is not connected. */
   mqttProblem: z.string().optional(),
+  meterWarnings: z.array(z.string()).readonly().optional(),
 });
 export type SiteStatus = z.output<typeof statusSchema>;
 
@@ -67,13 +68,13 @@ export class SiteStatusFile {
   /** @throws HelioError HELIO-3002 to 3004; the next call retries the write */
   write(
     { decision: { standing, powerW }, memory }: Governor,
-    now: Pick<SiteStatus, 'meters' | 'part' | 'flow' | 'island' | 'machine' | 'mqttProblem'> & {
+    now: Pick<SiteStatus, 'meters' | 'part' | 'flow' | 'island' | 'machine' | 'mqttProblem' | 'meterWarnings'> & {
       readonly gridOperator: GridOperatorStatus | undefined;
     },
     nowMs: number,
   ): void {
     const { gridOperator, part, island } = now;
-    const summary = `${standing.state} ${standing.reason} ${standing.next?.atS} ${memory.startsMs.join()} ${gridOperator?.problem} ${part?.run} ${part?.island} ${island?.link} ${island?.isTraining}`;
+    const summary = `${standing.state} ${standing.reason} ${standing.next?.atS} ${memory.startsMs.join()} ${gridOperator?.problem} ${part?.run} ${part?.island} ${island?.link} ${island?.isTraining} ${island?.awaitsApproval} ${now.meterWarnings?.length}`;
     const intervalMs = isWatched(this.#folder, nowMs) ? WATCHED_WRITE_MS : WRITE_MS;
     if (summary === this.#summary && Math.abs(nowMs - this.#wroteMs) < intervalMs) return;
     const status: SiteStatus = { ...this.#site, ...now, atMs: nowMs, standing, powerW };

@@ -28,7 +28,7 @@ import { copyMarketAccount } from '../../provider/overview/market-account.ts';
 import { followSiteFile } from '../../provider/site-file.ts';
 import { marketWakeMs } from '../../provider/sleep/wake-time.ts';
 import { readSleepProblem, watchSleep } from '../../provider/sleep/watch-sleep.ts';
-import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
+import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
 import { earnings, offerOf, outsideOwnersPause } from '../../run/market/machine-offer.ts';
 import { measureSelection } from '../../run/market/measure-machine.ts';
 import { OfferedEmissions } from '../../run/market/offer-emissions.ts';
@@ -353,8 +353,14 @@ const islandStarter =
       lastError: () => error,
       // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
-      isPaused: () => readSiteStatus(statusFolder)?.standing.state === 'away',
+      isPaused: () => cannotTrain(readSiteStatus(statusFolder)),
       finish: () => void child.stdin!.write(`${FINISH_LINE}\n`),
       stop: () => void child.stdin!.end(),
     };
   };
+
+/** Whether the owner's policy, an unreachable host or a paused run keeps the island from training. */
+const cannotTrain = (status: SiteStatus | undefined): boolean =>
+  status?.standing.state === 'away' ||
+  (status?.island?.link ?? 'joined') !== 'joined' ||
+  status?.island?.isRunPaused === true;

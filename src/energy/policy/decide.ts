@@ -19,6 +19,8 @@ import {
   chargePercent,
   homeSurplusW,
   isLeftToBattery,
+  METER_NOISE_W,
+  marginW,
   nextSurplusMs,
   priorityChargingW,
   surplusW,
@@ -118,8 +120,8 @@ function decideBySurplus(situation: Situation, memory: PolicyMemory): Decision {
           what: 'No meter reports the solar surplus.',
           untilMs: null,
         });
-  const battery = batteryAllows(situation, memory);
   const share = 1 - (gridAllowed(situation) ? policy.gridSharePercent / 100 : 0);
+  const battery = batteryAllows(situation, memory) && !isImporting(site, (1 - share) * site.power.computeW);
   // Surplus needed to train at minimum power, and the training power that the surplus supports.
   const neededW = share * leastW;
   const supportedW = battery ? maxPowerW(situation) : share === 0 ? maxPowerW(situation) : surplus / share;
@@ -193,6 +195,9 @@ function batteryAllows(situation: Situation, { isOn }: PolicyMemory): boolean {
   return isOn ? batteryPercent > stop : batteryPercent >= start;
 }
 
+/** A charged battery may still deliver nothing: it may be switched off, at its limit, or waiting for a dearer hour. */
+const isImporting = ({ power }: SiteNow, allowedW = 0): boolean => (power.gridW ?? 0) > allowedW + METER_NOISE_W;
+
 const gridAllowed = (situation: Situation): boolean =>
   situation.site.isGridConnected && firstOf(GRID_RULES, situation) === null;
 
@@ -216,7 +221,7 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
   const first = waitingVehicles(situation)
     .map(({ name, moreW }) => `${name}, which would take ${watts(moreW)} more`)
     .join(', and ');
-  const has = `${watts(Math.max(0, surplus))} surplus${first === '' ? '' : ` after ${first}`}`;
+  const has = `${watts(Math.max(0, surplus))} surplus${marginW(site, policy, site.power.pvW ?? 0) > 0 ? ' beyond the margin without a meter' : ''}${first === '' ? '' : ` after ${first}`}`;
   if (memory.timerSinceMs !== null) {
     const atMs = startsAtMs(policy, memory);
     const isSoon = atMs <= memory.timerSinceMs + 1000 * policy.startDelayS;
@@ -241,8 +246,12 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
 /** The part that the battery plays in a wait for solar surplus. */
 function batteryClause({ site, policy }: Situation): string {
   const { batteryPercent, reservePercent } = site;
-  if (policy.mode === 'sun-and-battery' && batteryPercent !== undefined)
-    return `, battery at ${batteryPercent.toFixed(0)} % of ${Math.max(policy.batteryStartPercent, reservePercent).toFixed(0)} %`;
+  if (policy.mode === 'sun-and-battery' && batteryPercent !== undefined) {
+    const startPercent = Math.max(policy.batteryStartPercent, reservePercent);
+    return batteryPercent >= startPercent && isImporting(site)
+      ? `, and the home imports ${watts(site.power.gridW!)} that its battery does not supply`
+      : `, battery at ${batteryPercent.toFixed(0)} % of ${startPercent.toFixed(0)} %`;
+  }
   const { pvW = 0, loadW = 0 } = site.power;
   if (isLeftToBattery(site, policy) && pvW > loadW)
     return ', because the battery has no meter and may need the rest of today’s sun';

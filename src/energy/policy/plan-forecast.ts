@@ -6,7 +6,7 @@ import { HOUR_MS, meanOver, type Series } from '../series.ts';
 import { isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { SiteForecast, SiteNow } from './site-now.ts';
-import { chargePercent, isSpareAt } from './surplus.ts';
+import { chargePercent, isSpareAt, marginW } from './surplus.ts';
 import { curtailmentAhead } from './waste-forecast.ts';
 
 /** Maximum intensity that an island may report, g/kWh. Leaves room for battery losses on top of the dirtiest grid. */
@@ -116,7 +116,11 @@ export function shareOf(
     const surplusW =
       policy.mode === 'waste'
         ? curtailmentAhead(site, { pvW, loadW: forecast.loadW }, startMs, HOURS)
-        : hours.map((atMs, hour) => orElse(over(pvW, atMs), 0) - loadW[hour]! - (toBatteryW[hour] ?? 0));
+        : hours.map((atMs, hour) => {
+            const outputW = orElse(over(pvW, atMs), 0);
+            const margin = policy.mode === 'always' ? 0 : marginW(site, policy, outputW);
+            return outputW - loadW[hour]! - (toBatteryW[hour] ?? 0) - margin;
+          });
     return surplusW.map((watts, hour) => (isOpen[hour] && isSpare[hour] ? Math.min(mostW, Math.max(0, watts)) : 0));
   };
   const mid = sun(forecast.pvW?.mid);

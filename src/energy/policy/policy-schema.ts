@@ -57,6 +57,14 @@ export const policySchema = z.strictObject({
     .describe(
       'In the sun modes, the share of training power that may come from the grid, %. Allows training on a small surplus.',
     ),
+  unmeteredMarginPercent: z
+    .number()
+    .min(0)
+    .max(500)
+    .default(100)
+    .describe(
+      'Without a grid meter, the margin for clouds and appliances that the estimated surplus must exceed, as a share of the default, %. A smaller margin trains longer, and buys more grid power.',
+    ),
   batteryFirst: z
     .boolean()
     .default(true)

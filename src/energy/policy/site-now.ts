@@ -18,6 +18,8 @@ export interface SiteNow {
     /** PV power curtailed by the feed-in limit. */
     readonly curtailedW?: number | undefined;
   };
+  /** Without a grid meter: which of `pvW` and `loadW` are modelled. Training keeps a margin for their error. */
+  readonly modelled?: { readonly pv: boolean; readonly load: boolean } | undefined;
   /** Set by simulators that know `curtailedW`. At a real site it is an estimate, so mode `waste` probes instead. */
   readonly isCurtailmentExact?: boolean | undefined;
   readonly batteryPercent?: number | undefined;

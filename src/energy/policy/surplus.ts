@@ -17,10 +17,17 @@ export const FULL_PERCENT = 95;
  */
 export const SPARE_FROM_PERCENT = 80;
 /** A battery's controller holds the grid within about this distance of 0 W. */
-const METER_NOISE_W = 50;
+export const METER_NOISE_W = 50;
 /** Export that training leaves beside an unmetered battery, so that the grid meter keeps showing the surplus. */
 const KEPT_EXPORT_W = 2 * METER_NOISE_W;
 const ROUNDING_WH = 1e-6;
+
+/** The margin for clouds, as a share of the modelled output, and for appliances (docs/results/community.md). */
+const MARGIN = { pvShare: 0.3, loadW: 1_500 } as const;
+
+/** The part of a modelled surplus that training leaves unused, W. */
+export const marginW = ({ modelled }: SiteNow, { unmeteredMarginPercent }: Policy, pvW: number): number =>
+  (unmeteredMarginPercent / 100) * ((modelled?.pv ? MARGIN.pvShare * pvW : 0) + (modelled?.load ? MARGIN.loadW : 0));
 
 /** Surplus left after the household and priority vehicles, W; undefined if unknown. */
 export function surplusW(site: SiteNow, policy: Policy): number | undefined {
@@ -50,7 +57,7 @@ export function homeSurplusW(site: SiteNow, policy: Policy): number | undefined 
     if (pvW === undefined || loadW === undefined) return undefined;
     if (isLeftToBattery(site, policy)) return Math.min(0, pvW - loadW);
     // Without a grid meter, derive the surplus from PV power and household load.
-    return pvW - loadW - priorityChargingW(site, policy) + curtailedW;
+    return pvW - loadW - priorityChargingW(site, policy) - marginW(site, policy, pvW) + curtailedW;
   }
   // An unmetered battery holds the grid at 0 W while it supplies training, so only export proves a surplus.
   if (batteryW === undefined && curtailedW === 0 && (site.home?.battery.capacityWh ?? 0) > 0)
@@ -116,6 +123,7 @@ export function nextSurplusMs(
       if (flows.energyWh < capacityWh - ROUNDING_WH) spareW -= chargingW;
       else if (chargingW > spareW / 2) spareW = 0;
     }
+    spareW -= marginW(site, policy, step.pvW);
     run = spareW >= neededW && isSpareAt(site, policy, startMs + i * stepMs) ? run + 1 : 0;
     if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);
   }

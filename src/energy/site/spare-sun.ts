@@ -24,6 +24,8 @@ const PLANNED_DAYS = [0, 1, 2];
 const MAX_NIGHT_DAYS = 2;
 /** Part of the training energy may have come from the battery, so training ends while the sun can replace this share. */
 const REFILL_SHARE = 0.5;
+/** The pessimistic day's household uses this much more than its owner has stated. */
+const LOAD_MARGIN_W = 400;
 
 export class SpareSun {
   readonly #site: Site;
@@ -60,7 +62,8 @@ export class SpareSun {
     const { capacityWh } = this.#home.battery;
     const day = this.#steps(dayMs, DAY_MS);
     const sunShare = weather.kind === 'clear-sky' ? dullShareOf(this.#site, dayMs) : 1 - DAY_AHEAD_ERROR;
-    const dullDay = day.map((step) => ({ ...step, pvW: sunShare * step.pvW }));
+    const marginW = (LOAD_MARGIN_W * policy.unmeteredMarginPercent) / 100;
+    const dullDay = day.map((step) => ({ ...step, pvW: sunShare * step.pvW, loadW: step.loadW + marginW }));
     const emptiestWh = Math.max(this.#home.reserveWh, capacityWh - MAX_NIGHT_DAYS * 24 * household.averageW);
     const spareWh = this.#charged(dullDay, emptiestWh).spareWh;
     const morningWh = this.#charged(this.#steps(dayMs - DAY_MS / 2, DAY_MS / 2), capacityWh).storedWh.at(-1)!;

@@ -128,12 +128,13 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
 }
 
 function statusOf(
-  { work, isPrepared, isTraining }: IslandSession,
+  { work, isPrepared, isTraining, link }: IslandSession,
   { rest }: VisitorRules,
   { merges, tokens: mergedTokens, bytes }: { merges: number; tokens: number; bytes: number },
 ): BrowserIslandStatus {
   const { steps, tokens, tokensPerS, loss } = work;
   return {
+    isCutOff: link === 'lost' && isPrepared,
     state: rest !== null ? 'away' : isTraining ? 'training' : isPrepared ? 'waiting' : 'joining',
     why: rest?.next?.what ?? null,
     fix: rest?.fix ?? null,

@@ -25,6 +25,8 @@ export type ToIsland =
 
 export interface BrowserIslandStatus {
   readonly state: 'joining' | 'waiting' | 'training' | 'away';
+  /** Whether the island has lost its host, and tries to reconnect. */
+  readonly isCutOff: boolean;
   /** Why training is paused, and how to resume it; null while not paused. */
   readonly why: string | null;
   readonly fix: string | null;

@@ -120,7 +120,8 @@ export interface NodeIslandOptions {
   readonly over?: (connection: CoordinatorConnection) => CoordinatorConnection;
 }
 
-export interface SessionStatus extends Pick<IslandSession, 'link' | 'isTraining' | 'isRunPaused' | 'progress'> {
+export interface SessionStatus
+  extends Pick<IslandSession, 'link' | 'isTraining' | 'isRunPaused' | 'awaitsApproval' | 'progress'> {
   readonly engine: EngineReport | undefined;
   readonly isSuspended: boolean | undefined;
   readonly obstacle: string | undefined;
@@ -333,6 +334,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     link: session.link,
     isTraining: session.isTraining,
     isRunPaused: session.isRunPaused,
+    awaitsApproval: session.awaitsApproval,
     progress: session.progress,
     engine: engineReport,
     isSuspended: suspension?.isSuspended,

@@ -99,6 +99,7 @@ export class MeasuredSite implements SiteView {
         computeW: ownW,
         curtailedW: this.#curtailedW(nowMs, measured),
       },
+      modelled: hasGridMeter ? undefined : { pv: !has('pv-power'), load: totalW === undefined },
       batteryPercent,
       estimatedBattery,
       // During an outage, the entire battery is reserved for the household.
@@ -122,6 +123,17 @@ export class MeasuredSite implements SiteView {
         this.#silentMeter(held, nowMs) ??
         (evcc !== undefined && evcc.state === undefined ? { name: 'evcc', sinceMs: evcc.heardMs } : undefined),
     };
+  }
+
+  /** One sentence for each meter that has stopped answering, whether or not the policy needs it now. */
+  meterWarnings(nowMs: number): readonly string[] {
+    const assumed = this.#readings(nowMs);
+    const warnings = this.#meters.held().flatMap(({ meter, state, problem }, i) => {
+      if (problem === undefined || state === 'fresh' || state === 'absent') return [];
+      const advice = assumed[i]!.state === state ? problem.remedy : 'That is normal if its inverter sleeps after dark.';
+      return [[meter, `The meter ${meter} sends no readings. ${problem.what} ${advice}`] as const];
+    });
+    return [...new Map(warnings).values()];
   }
 
   forecast(nowMs: number): SiteForecast {

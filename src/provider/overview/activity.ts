@@ -84,6 +84,8 @@ export function activityOf({ standing, island, work, barred, marketProblem }: Ac
           `${why} Training also needs a job from a member of the community.`.trimStart(),
         );
   }
+  if (island?.awaitsApproval === true && island.link !== 'lost')
+    return waiting('Waiting for approval', 'Training starts when the host has approved this machine.');
   if (!isAllowed) return { ...waiting(HEADLINES[standing?.reason ?? ''] ?? 'Waiting', why), isStopped: true };
   if (island?.obstacle !== undefined) return waiting('Preparing to train', island.obstacle);
   if (island?.isRunPaused === true)

@@ -6,7 +6,6 @@ interface EnergyBySource {
   readonly pv: number;
   readonly battery: number;
   readonly grid: number;
-  readonly unallocated?: number;
 }
 
 /** From 0 to 1. It is a range if no meter shows the source of the energy, and null without training. */
@@ -23,7 +22,7 @@ export interface GridShare {
 }
 
 /**
- * Energy of unknown source counts as grid energy.
+ * Energy of unknown source, as during a meter's failure, is left out.
  *
  * @param known training whose sources are known
  * @param estimated other training: its energy, and the estimate of its grid energy
@@ -32,7 +31,7 @@ export function gridShareOf(
   known: readonly EnergyBySource[],
   estimated?: { readonly wh: number; readonly gridWh: Range },
 ): Share {
-  const gridWh = known.reduce((sum, { grid, unallocated = 0 }) => sum + grid + unallocated, 0);
+  const gridWh = known.reduce((sum, { grid }) => sum + grid, 0);
   const totalWh = known.reduce((sum, { pv, battery }) => sum + pv + battery, gridWh + (estimated?.wh ?? 0));
   if (!(totalWh > 0)) return null;
   if (estimated === undefined || estimated.wh === 0) return gridWh / totalWh;

@@ -29,6 +29,7 @@ export const islandActivitySchema = z.object({
   /** The island's position in the run, and the smoothed time of its steps; 0 before the first. */
   progress: z.object({ step: z.number(), stepMs: z.number() }).optional(),
   isRunPaused: z.boolean().optional(),
+  awaitsApproval: z.boolean().optional(),
   /** Whether the engine has freed its memory, and what delays its start. */
   isSuspended: z.boolean().optional(),
   obstacle: z.string().optional(),

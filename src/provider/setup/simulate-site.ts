@@ -98,6 +98,9 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
     computeWh.battery += span.flows.batteryToComputeWh;
     computeWh.grid += span.flows.gridToComputeWh;
   });
+  const modelled = measures(site, 'grid-power')
+    ? undefined
+    : { pv: !measures(site, 'pv-power'), load: !measures(site, 'load-power') };
   let memory = newMemory(startMs);
   let powerW = 0;
   let starts = 0;
@@ -106,7 +109,8 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
   for (let nowMs = startMs; nowMs < toMs; nowMs += STEP_MS) {
     // User activity and grid signals cannot be predicted, so they are left out.
     const actual = home.now(nowMs, Math.max(site.machine.idleW, powerW));
-    const now = estimate?.(actual, nowMs) ?? actual;
+    const now = { ...(estimate?.(actual, nowMs) ?? actual), modelled };
+    if (modelled !== undefined) now.power = { ...now.power, gridW: undefined };
     const decision = decide(now, {}, { policy: site.policy, timeZone: site.location.timeZone }, memory, nowMs);
     memory = decision.memory;
     if (nowMs >= fromMs && powerW === 0 && decision.powerW > 0) starts++;

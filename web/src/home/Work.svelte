@@ -82,6 +82,7 @@
         </span>
       </div>
       <Refusal problem={problem ?? (joined?.state === 'failed' ? { detail: `${joined.address}: ${joined.message}` } : undefined)} />
+      {#if joined?.state === 'failed'}<p><button type="button" class="button" onclick={leave}>Forget this invitation</button></p>{/if}
       <label class="check small"><input type="checkbox" bind:checked={mayInstallPyTorch} />Download PyTorch, a training program, if it is faster here (up to several GB)</label>
       <p class="muted small">No invitation? Heliotrope has no central pool of work. Ask your school, lab or cooperative.</p>
     </form>

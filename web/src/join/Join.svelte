@@ -47,6 +47,7 @@
     if (island.ended !== undefined)
       return { left: 'You have left the run. Thank you.', finished: 'The run is finished. Thank you.', interrupted: 'The run was stopped.', failed: 'The run has failed.', error: 'Training in this browser stopped with an error.' }[island.ended.how];
     if (!island.isRunning) return offer === undefined ? 'An invitation to train an AI model.' : offer.isOpen ? `Help train “${offer.run}” with this browser.` : `You cannot join “${offer.run}” now.`;
+    if (news?.isCutOff) return 'The host cannot be reached. This page keeps trying.';
     if (news?.state === 'away') return news.why ?? 'Training is paused.';
     if (news === undefined || news.state === 'joining') return 'Downloading the model and the first training data.';
     if (news.state === 'waiting') return 'Your browser is ready, and is waiting for the run to continue.';
@@ -68,7 +69,10 @@
   async function poll(): Promise<void> {
     if (link === undefined) return;
     try {
+      const wasOpen = offer?.isOpen && problem === undefined;
       offer = await fetchOffer(link, island.name);
+      // The run has been resumed.
+      if (isOver && !wasOpen && offer.isOpen) island.ended = undefined;
       problem = undefined;
     } catch (error) {
       // While training, the island reports connection problems itself. Drop the advice to start the host, which a
@@ -123,7 +127,7 @@
 
 {#if island.isRunning || isOver}
   {#if news !== undefined}
-    {#if island.isRunning}<State state={news.state} />{/if}
+    {#if island.isRunning}<State state={news.isCutOff ? 'waiting' : news.state} />{/if}
     <Figures
       figures={[
         { name: 'Your share of the run', value: progress === undefined ? '–' : shareText(progress.mergedShare ?? progress.share) },

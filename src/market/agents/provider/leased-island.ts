@@ -62,7 +62,7 @@ export interface StartedIsland {
   readonly trains: Promise<void>;
   /** The exit status; null if the process was killed. */
   readonly ended: Promise<number | null>;
-  /** Whether the owner's policy currently pauses the island. */
+  /** Whether the island cannot train now, which is not billed. */
   isPaused?(): boolean;
   /** The last output of a process that has ended. */
   lastOutput?(): string;

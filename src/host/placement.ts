@@ -120,16 +120,21 @@ export class Placements {
     if (hosted.stage.kind !== 'live') return;
     const { run, folder, job, parameters } = hosted.stage.source;
     const live = () => (hosted.stage.kind === 'live' ? hosted.stage.source.live : undefined);
-    const rental = await Rental.open(folder, coordinatorOf(live, this.#database), {
-      client: await connectAsUser(marketUrl ?? process.env.HELIOTROPE_MARKET),
-      wants: {
-        ...wantsFor(job, job.islands, parameters, {}),
-        workload: await hosted.reader.call('workload', [folder]),
+    const now = async () => (hosted.stage.kind === 'live' ? hosted.stage.source.now() : undefined);
+    const rental = await Rental.open(
+      folder,
+      { ...coordinatorOf(live, this.#database), now },
+      {
+        client: await connectAsUser(marketUrl ?? process.env.HELIOTROPE_MARKET),
+        wants: {
+          ...wantsFor(job, job.islands, parameters, {}),
+          workload: await hosted.reader.call('workload', [folder]),
+        },
+        budgetMicro: parseCredits(budget),
+        ...{ accepts: true, stands: true, outlastsDeployment: true, prefer: job.market?.prefer, signal },
+        say: (sentence) => this.#say(run, sentence),
       },
-      budgetMicro: parseCredits(budget),
-      ...{ accepts: true, stands: true, outlastsDeployment: true, prefer: job.market?.prefer, signal },
-      say: (sentence) => this.#say(run, sentence),
-    });
+    );
     await rental.run();
     // The budget is used up. The run ends with a checkpoint, from which it can be resumed.
     if (!signal.aborted) hosted.stop();

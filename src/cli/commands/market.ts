@@ -79,7 +79,7 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
         finish(await quote(file, kind === 'depth', options, context())),
       );
   withConditions(add('order <run>', 'rent islands for a run on this machine until the run ends'))
-    .requiredOption('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
+    .requiredOption('--budget <credits>', 'the maximum cost, which is held in escrow')
     .option(...ISLANDS)
     .addOption(keepOpenOption())
     .addOption(new RenamedOption('byHand', '--manual', 'accept bids manually, with `heliotrope market accept BID`'))

@@ -120,7 +120,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     .addOption(new Option('--resume-same').conflicts(['resume', 'on']).hideHelp())
     .addOption(new Option('--check-output-dir <folder>').hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
-    .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
+    .option('--budget <credits>', 'the maximum cost, which is held in escrow')
     .addOption(keepOpenOption())
     .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET')
     .action(async (first: string | undefined, others: readonly string[], options: TrainOptions) =>

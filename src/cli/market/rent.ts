@@ -1,4 +1,5 @@
 import path from 'node:path';
+import type { Run } from '../../api-schemas/runs.ts';
 import type { ListedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import { describeLeaseEnergy } from '../../market/agents/lease-energy.ts';
@@ -13,7 +14,7 @@ import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import type { CommandContext } from '../common/context.ts';
-import { askCoordinator, type Status } from '../common/host-client.ts';
+import { askAboutRun, askCoordinator, type Status } from '../common/host-client.ts';
 
 /** Rents for a run that any process on this machine hosts, until the signal aborts or the deployment closes. */
 export async function rentFor(
@@ -23,6 +24,7 @@ export async function rentFor(
 ): Promise<RentalSummary> {
   const coordinator: Coordinator = {
     islands: async () => (await askCoordinator<Status>(folder, 'GET', '/v1/status')).islands,
+    now: () => askAboutRun<Run>(folder),
     revoke: (id) =>
       askCoordinator(folder, 'POST', `/v1/invitations/${encodeURIComponent(id)}/revoke`, { islands: true }),
     receipts:

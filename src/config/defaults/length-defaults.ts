@@ -2,13 +2,14 @@
 
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
-import { DEFAULT_STEPS, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
+import { DEFAULT_ISLANDS, DEFAULT_STEPS, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { because, type Choice, type Choices } from './choice.ts';
 import { trainsClassifier } from './classifier-defaults.ts';
 import type { DataFacts, Facts } from './facts.ts';
 import { isFineTune } from './fine-tune-defaults.ts';
+import { TABLE_ISLANDS } from './table-defaults.ts';
 
 export const DEFAULT_EPOCHS = 3;
 /** A fine-tune repeats its data only up to this many tokens in all. Larger data get one epoch. */
@@ -88,8 +89,13 @@ export function lengthDefaults(
 function defaultEpochs(file: RunFile, data: DataFacts): { epochs: number; reason: string } | undefined {
   const epochSteps = stepsPerEpoch(file, data);
   if (!isFineTune(file)) {
-    const isLarge = file.data !== undefined && !('paths' in file.data) && epochSteps > DEFAULT_STEPS;
-    return isLarge ? { epochs: 1, reason: 'one epoch, so that every example is read' } : undefined;
+    if (file.data === undefined || 'paths' in file.data) return undefined;
+    const usualIslands = 'table' in file.data ? TABLE_ISLANDS : DEFAULT_ISLANDS;
+    const epochs = (DEFAULT_STEPS * usualIslands) / (epochSteps * file.islands);
+    if (Math.min(epochs, DEFAULT_STEPS / epochSteps) < 1)
+      return { epochs: 1, reason: 'one epoch, so that every example is read' };
+    const reason = `${DEFAULT_STEPS * usualIslands} steps in all, as further islands share the work`;
+    return file.islands > usualIslands ? { epochs, reason } : undefined;
   }
   if (data.isStreamed)
     return { epochs: 1, reason: `one epoch of streamed data, or ${integer(MAX_STREAMED_STEPS)} steps if that is less` };

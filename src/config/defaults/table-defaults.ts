@@ -6,6 +6,7 @@ export const isMapping = (value: unknown): value is Mapping =>
 /** Tables are small, and the default optimizer overfits them within a few hundred steps. */
 export const TABLE_INNER = { optimizer: 'adamw', rate: 0.004, weightDecay: 1, dropout: 0.3 } as const;
 export const SMALL_BATCH = 32;
+export const TABLE_ISLANDS = 2;
 
 export const usesTableInner = (inner: Mapping, outer: unknown): boolean =>
   (inner.optimizer ?? (Object(outer).strategy === 'scaffold' ? 'sgd' : 'adamw')) === 'adamw' &&
@@ -26,7 +27,7 @@ export function withTableDefaults(file: unknown): unknown {
   return {
     batch: SMALL_BATCH,
     // A secure sum needs three islands.
-    ...(data.private !== true && Object(outer).secureAggregation === undefined && { islands: 2 }),
+    ...(data.private !== true && Object(outer).secureAggregation === undefined && { islands: TABLE_ISLANDS }),
     ...file,
     ...(isMapping(inner) && usesTableInner(inner, outer) && { inner: { ...TABLE_INNER, ...inner } }),
     data: data.private === true ? data : { heldOut: 0.2, ...data },

@@ -14,7 +14,7 @@ import type { RunningLimits } from './running-limits.ts';
 import type { Candidate } from './waiting-reason.ts';
 
 /** The most that an order can name. */
-const MAX_ISLANDS = 100;
+export const MAX_ISLANDS = 100;
 /** Assumed time to load a job on a machine that has its base. */
 const LOAD_S = 180;
 /** Assumed until it is measured: generating rollouts takes most of an RL job's time, and offers do not cover it. */

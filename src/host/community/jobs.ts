@@ -50,6 +50,7 @@ export class Jobs {
     await reader.call('checkTenantFile', [request.file]);
     const { job, isNew } = await this.#scheduler.byTenant.run(caller, async () => {
       const earlier = request.key === undefined ? undefined : await store.withKey(caller, request.key);
+      if (earlier !== undefined) requireSameLimits([earlier], request);
       return { job: earlier ?? (await this.#add(caller, request)), isNew: earlier === undefined };
     });
     if (isNew) await orTimeout(this.#scheduler.validate(job), RESPONSE_MS);
@@ -340,4 +341,23 @@ function extended(
     },
   };
   return { change, amountMicro };
+}
+
+/**
+ * @param earlier the job, or the trials of the sweep, that the first request with this key created
+ * @throws HelioError HELIO-1006 if a repeated request has another budget or deadline
+ */
+export function requireSameLimits(earlier: readonly JobRecord[], { budget, deadlineS }: JobRequest): void {
+  const [first] = earlier as [JobRecord];
+  const budgetMicro = earlier.reduce((sum, job) => sum + (job.budgetMicro ?? 0), 0);
+  const hasSameBudget = first.budgetMicro === null || budget === undefined || parseCredits(budget) === budgetMicro;
+  // A page computes the deadline anew for each request.
+  const hasSameDeadline =
+    deadlineS === undefined ? first.hasDeadline !== true : Math.abs(deadlineS - first.deadlineS) < 3_600;
+  if (hasSameBudget && hasSameDeadline) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `The job ${first.trial?.name ?? first.name} was already submitted, with ${hasSameBudget ? 'another deadline' : `a budget of ${formatCredits(budgetMicro)} credits`}.`,
+    'It is among your jobs. To use the new limits, cancel it and submit again.',
+  );
 }

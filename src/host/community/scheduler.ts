@@ -2,6 +2,7 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { physicalMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
+import { unverifiedError } from '../../run/market/verification-summary.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { KeyedQueue, Ticker } from './background.ts';
@@ -198,7 +199,9 @@ export class Scheduler {
       await this.byTenant.run(job.tenant, () => this.#fund(id));
       const workspace = await files.of(await tenants.get(job.tenant));
       await workspace.mirror?.push();
-      const { plan, notices } = await workspace.plan(await store.fileOf(id), job.from, this.closed);
+      const { plan, notices, whyUnverified } = await workspace.plan(await store.fileOf(id), job.from, this.closed);
+      if (whyUnverified !== null && job.budgetMicro !== null && plan.market?.allowUnverified !== true)
+        throw unverifiedError(whyUnverified);
       // The tenant may have cancelled and deleted the job meanwhile.
       if (await this.#hasLeftValidation(id)) return;
       const notice =

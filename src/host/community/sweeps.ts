@@ -10,7 +10,7 @@ import type { TenantSweep } from '../user-input/run-file-limits.ts';
 import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
 import { hasEnded, type JobRecord, newSweepId, trialIdOf } from './job-record.ts';
-import { type Jobs, RESPONSE_MS } from './jobs.ts';
+import { type Jobs, RESPONSE_MS, requireSameLimits } from './jobs.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 
@@ -42,6 +42,7 @@ export class Sweeps {
     const key = requestKeyOf(request);
     const { first, isNew } = await this.#scheduler.byTenant.run(caller, async () => {
       const earlier = key === null ? undefined : await store.withKey(caller, key);
+      if (earlier !== undefined) requireSameLimits(await store.trialsOf(earlier.trial!.sweep), request);
       return { first: earlier ?? (await this.#add(caller, request, file)), isNew: earlier === undefined };
     });
     const { sweep: id, values } = first.trial!;

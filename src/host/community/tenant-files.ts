@@ -13,6 +13,7 @@ import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
 import type { DataEntry, DataList, Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
+import { MAX_ISLANDS } from './candidates.ts';
 import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
@@ -121,6 +122,12 @@ export class TenantWorkspace extends Workspace {
       this.submissionOf(file, from),
       signal,
     );
+    if (preview.order.islands > MAX_ISLANDS)
+      throw new HelioError(
+        'HELIO-1001',
+        `The job asks for ${preview.order.islands} machines, and may rent at most ${MAX_ISLANDS}.`,
+        'Lower islands.',
+      );
     const relative = (place: string): string => portablePath(path.relative(this.folder, place));
     const plan = {
       order: preview.order,

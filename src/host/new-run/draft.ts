@@ -76,6 +76,12 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
   // With one island, the total is written with the more familiar key.
   const { steps = islands === 1 ? request.totalSteps : undefined } = request;
   const totalSteps = steps === request.totalSteps && islands === 1 ? undefined : request.totalSteps;
+  const { restrictTo, allowUnverified } = request;
+  // Another number of islands shares the same work.
+  const usualStop =
+    usual.stop === undefined || usual.islands === undefined || islands === usual.islands
+      ? usual.stop
+      : { totalSteps: usual.stop.steps * usual.islands };
   const named = base?.startsWith(from + path.sep)
     ? `./${portablePath(path.relative(from, base))}`
     : base && (request.isJob === true ? withRootName(base, roots) : base);
@@ -86,8 +92,8 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
     batchSize: batch,
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,
-    stop: (steps ?? totalSteps ?? epochs) === undefined ? usual.stop : { steps, totalSteps, epochs },
-    ...(request.restrictTo !== undefined && { market: { restrictTo: request.restrictTo } }),
+    stop: (steps ?? totalSteps ?? epochs) === undefined ? usualStop : { steps, totalSteps, epochs },
+    ...((restrictTo ?? allowUnverified) !== undefined && { market: { restrictTo, allowUnverified } }),
   };
   return {
     kind: classifier === 'text' ? 'table' : set.kind,

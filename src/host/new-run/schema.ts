@@ -74,6 +74,8 @@ export const draftRequestSchema = z.strictObject({
   isLocal: z.boolean().optional(),
   /** The run file's `market.restrictTo`. */
   restrictTo: z.string().optional(),
+  /** The run file's `market.allowUnverified`. */
+  allowUnverified: z.boolean().optional(),
   // The run file's schema checks the ranges, and reports them with its own messages.
   islands: z.number().optional(),
   epochs: z.number().optional(),

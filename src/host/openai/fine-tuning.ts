@@ -31,7 +31,7 @@ export function addFineTuningRoutes(app: Api, options: ApiOptions): void {
     const upload = await findFile(c, options, request.training_file, 'training_file');
     const { reader } = await caller.community.workspaceOf(caller.tenant);
     checkMethod(await reader.call('hasPairs', [upload.file]), settings);
-    const file = runFileOf(settings, upload.name, request.metadata.islands, request.metadata.restrict_to);
+    const file = runFileOf(settings, upload.name, request.metadata);
     const { budget, deadline } = request.metadata;
     const refuse = (error: unknown): never => blameModel(error, settings);
     const job = await caller.jobs

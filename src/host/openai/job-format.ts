@@ -36,6 +36,7 @@ export const jobRequestSchema = z.strictObject({
     .object({
       budget: creditsSchema.optional(),
       restrict_to: z.string().min(1).max(64).optional(),
+      allow_unverified: z.enum(['true', 'false'], 'must be "true" or "false"').optional(),
       share_name: z.enum(['true', 'false'], 'must be "true" or "false"').optional(),
       islands: z
         .string()
@@ -81,16 +82,16 @@ export function settingsOf({ model, training_file, seed, method, hyperparameters
 export function runFileOf(
   { model, seed, hyperparameters }: Settings,
   name: string,
-  islands?: string,
-  restrictTo?: string,
+  { islands, restrict_to: restrictTo, allow_unverified: unverified }: Readonly<Record<string, string | undefined>> = {},
 ): string {
+  const allowUnverified = unverified === 'true' || undefined;
   const { n_epochs: epochs, batch_size: batchSize, beta } = hyperparameters;
   return stringify({
     model,
     data: `./${name}`,
     seed,
     ...(islands !== undefined && { islands: Number(islands) }),
-    ...(restrictTo !== undefined && { market: { restrictTo } }),
+    ...((restrictTo ?? allowUnverified) !== undefined && { market: { restrictTo, allowUnverified } }),
     ...(batchSize !== 'auto' && { batchSize }),
     ...(epochs !== 'auto' && { stop: { epochs } }),
     ...(beta !== 'auto' && { dpo: { beta } }),

@@ -52,6 +52,10 @@ export const marketSchema = z.strictObject({
     .max(20)
     .optional()
     .describe('Public keys of trusted auditors. Only offers that they have signed are accepted.'),
+  allowUnverified: z
+    .boolean()
+    .optional()
+    .describe('Pay for work although the host cannot verify this run. Default: false, which refuses such a run.'),
   restrictTo: z
     .string()
     .min(1)

@@ -21,6 +21,7 @@ import { sweepSchema } from './sweep.ts';
 const context = z.int().min(2).max(65_536);
 
 export const DEFAULT_STEPS = 400;
+export const DEFAULT_ISLANDS = 4;
 export const DEFAULT_EVALUATION_TOKENS = 32_768;
 
 const stopSchema = z
@@ -170,7 +171,7 @@ const common = {
       "Sequence length of a language model, in tokens. Default: 128. With model.base, it follows from the lengths of the records, and is 256 for packed text; never more than the base model's maximum. A text classifier reads up to 512.",
     ),
   islands: count(10_000)
-    .default(4)
+    .default(DEFAULT_ISLANDS)
     .describe(
       'Number of islands that the run is planned for, and waits for at its start. Default: 4; one per device for a fine-tune on this machine; 2 for a table without private data or secure aggregation; rl.learners + 2 with `rl`.',
     ),

@@ -11,6 +11,7 @@ import { hasRental, readRental } from '../../run-folder/rental-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type Finding, type Findings, findingsIn } from '../verification/findings-file.ts';
+import { verificationPackagesOf, whyHostCannotVerify } from '../verification/host-ability.ts';
 import { whyUnverifiable } from '../verification/verifiable.ts';
 
 /** The results of verification as the tenant's agent, the command line and the app need them. */
@@ -29,6 +30,25 @@ export function verificationNotice(folder: string, wants: OrderRequirements): st
   const why = whyNotIn(folder, wants);
   return why && `the work of rented islands is not verified (docs/guides/verification.md): ${why}`;
 }
+
+/** @throws HelioError HELIO-1001 if work would be paid without checks, and the run file does not allow that */
+export async function requireVerifiable(folder: string, wants: OrderRequirements): Promise<void> {
+  const job = storedJobOf(folder);
+  if (job.market?.allowUnverified === true) return;
+  const parameterCount = wants.flopPerToken / flopPerTokenOf(1);
+  const trainedCount = job.model.lora === undefined ? parameterCount : 0;
+  const why =
+    whyNotIn(folder, wants) ??
+    (await whyHostCannotVerify(verificationPackagesOf({ job, parameterCount, trainedCount }), process.env));
+  if (why !== undefined) throw unverifiedError(why);
+}
+
+export const unverifiedError = (why: string): HelioError =>
+  new HelioError(
+    'HELIO-1001',
+    `The machines would be paid for work that is not checked: ${why.replace(/\.?$/, '.')}`,
+    'To accept that, set market.allowUnverified: true in the run file.',
+  );
 
 /** The evidence against islands that failed verification, by public key. */
 export const refutedIn = (folder: string): ReadonlyMap<string, string> =>

@@ -16,6 +16,8 @@ export interface TenantOptions {
   readonly wants: OrderRequirements;
   /** Held in escrow for the run; the unused part is refunded. */
   readonly budgetMicro: number;
+  /** Whether work beyond the budget goes unpaid, instead of becoming a debt. The caller must then stop in time. */
+  readonly isCapped?: boolean;
   /** Whether the caller warns of a low budget itself, because it knows how much work is left. */
   readonly watchesBudget?: boolean;
   readonly accepts: boolean;

@@ -198,6 +198,7 @@ export class Tenant {
       run,
       depositMicro: budgetMicro,
       whenOverdrawn: 'pause',
+      ...(this.#options.isCapped === true && { isCapped: true }),
       groups: [{ wants, biddingS: BIDDING_S, stands }],
     });
   }

@@ -179,8 +179,12 @@ function oweHours(context: MarketContext, lease: Lease, shortMicro: number): voi
   market.leases.set(lease.id, { ...lease, payments: lease.payments + 1 });
 }
 
-/** Caps a new debt to the safe integer range. At extreme prices an overflow would keep every payment from closing. */
-function cappedDebt({ market }: MarketContext, { tenant, provider }: Lease, amountMicro: number): number {
+/**
+ * Caps a new debt to the safe integer range. At extreme prices an overflow would keep every payment from closing.
+ * A capped deployment has no debts.
+ */
+function cappedDebt({ market }: MarketContext, { deployment, tenant, provider }: Lease, amountMicro: number): number {
+  if (market.deployments.get(deployment)?.isCapped === true) return 0;
   const known = [tenant, provider].map((key) =>
     market.payments.of(key).reduce((sum, { owedMicro }) => sum + owedMicro, 0),
   );
@@ -215,6 +219,9 @@ export function hold(context: MarketContext, lease: Lease, dueMicro: number, upT
   const id = `${lease.id}.${lease.payments + 1}`;
   const coveredMicro = Math.min(dueMicro, availableMicro(market, escrowOf(lease.deployment)));
   const shortMicro = dueMicro - coveredMicro;
+  // What a capped deployment cannot pay stays due, and is billed after a further deposit.
+  const billedMicro =
+    lease.billedMicro + (market.deployments.get(lease.deployment)!.isCapped ? coveredMicro : dueMicro);
   pend(context, {
     ...paymentOf(context, lease, id),
     ...(lease.verification?.method === 'steps' && awaitingChecks(market, nowS)),
@@ -223,7 +230,7 @@ export function hold(context: MarketContext, lease: Lease, dueMicro: number, upT
     owedMicro: shortMicro === 0 ? 0 : cappedDebt(context, lease, shortMicro),
     life: { state: 'pending', sinceS: nowS },
   });
-  market.leases.set(lease.id, { ...lease, payments: lease.payments + 1, billedMicro: lease.billedMicro + dueMicro });
+  market.leases.set(lease.id, { ...lease, payments: lease.payments + 1, billedMicro });
   recordEvent(context, 'payment-held', id);
   if (shortMicro > 0) overdraw(context, lease.deployment);
 }

@@ -21,7 +21,7 @@ const tenantOf = ({ tenant }: { readonly tenant: string }): readonly string[] =>
 
 export function deploy(
   context: MarketContext,
-  { run, depositMicro, whenOverdrawn, groups }: CommandOf<'deploy'>,
+  { run, depositMicro, whenOverdrawn, isCapped, groups }: CommandOf<'deploy'>,
 ): string {
   const { market, id, nowS } = context;
   const tenant = context.by!;
@@ -33,6 +33,7 @@ export function deploy(
     tenant,
     run,
     whenOverdrawn,
+    ...(isCapped && { isCapped }),
     life,
     escrow: { state: 'open', sinceS: nowS },
     closesAtS: null,

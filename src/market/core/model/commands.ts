@@ -30,6 +30,8 @@ export const commandSchema = z.discriminatedUnion('kind', [
     /** Moved from the tenant's funds into escrow, from which leases are paid. */
     depositMicro: amountMicro,
     whenOverdrawn: z.enum(['pause', 'close']),
+    /** The tenant never pays more than its deposits. Without it, a shortfall becomes a debt. */
+    isCapped: z.boolean().optional(),
     groups: z
       .array(
         z.object({

@@ -24,6 +24,7 @@ export interface Deployment {
   readonly tenant: string;
   readonly run: RunOfLease;
   readonly whenOverdrawn: 'pause' | 'close';
+  readonly isCapped?: true;
   readonly life: DeploymentLife;
   readonly escrow: EscrowLife;
   /** While overdrawn: when the deployment closes unless credits are added. */

@@ -23,10 +23,13 @@
 
   const unit = $derived(form.isLanguage ? 'tokens' : 'examples');
   const FIELDS = { data: 'Data', model: 'Model', settings: 'Settings', file: 'Run file' } as const;
+  const isPaid = $derived(form.isTenant ? form.tenant.data?.isFree === false : entries.on === 'market');
+  const isUnverified = $derived(isPaid && (form.isTenant ? form.quote?.verification?.isVerified === false : preview?.whyUnverified != null));
   const missing = $derived.by(() => {
     if (entries.data === null) return 'Upload or pick data first.';
     if (form.isReading) return 'Reading the data and the model…';
     if (form.failure !== undefined) return `Fix the error under ${FIELDS[form.failure.field]}.`;
+    if (isUnverified && entries.edited === null && !entries.allowUnverified) return 'Decide whether to pay for unchecked work.';
     if (form.isTenant) return missingForJob();
     if (entries.on !== 'market') return undefined;
     if (!form.account.data) return 'This host has no market to rent from.';
@@ -123,6 +126,9 @@
   </div>
   {#if !form.isTenant && entries.on === 'market' && form.failure === undefined && preview?.whyUnverified !== undefined}
     <p class="small"><Message text={verificationText(quotedVerification(preview.whyUnverified))} /></p>
+  {/if}
+  {#if (isUnverified || entries.allowUnverified) && entries.edited === null}
+    <label class="check small"><input type="checkbox" bind:checked={form.entries.allowUnverified} />Pay for work that is not checked</label>
   {/if}
   <FieldError {problem} />
   <button type="button" class={['button start', { primary: missing === undefined && !isStarting }]} disabled={missing !== undefined || isStarting} onclick={start}>

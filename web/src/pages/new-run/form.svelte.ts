@@ -3,6 +3,7 @@ import type { RunLine } from '../../../../src/api-schemas/runs.ts';
 import type { Account, DataList, Draft, DraftRequest, Preview } from '../../../../src/host/new-run/schema.ts';
 import type { MarketSummary } from '../../../../src/market/server/schema.ts';
 import type { Problem } from '../../data/api.ts';
+import { ApiError } from '../../data/api.ts';
 import { randomId } from '../../data/random-id.ts';
 import { Resource } from '../../data/resource.svelte.ts';
 import { isTenant } from '../../data/session.ts';
@@ -34,6 +35,7 @@ interface Entries extends Record<Setting, number | null> {
   days: number | null;
   /** `approved`, a machine group, or '' for no restriction. */
   restrictTo: string;
+  allowUnverified: boolean;
   /** The run file, once the user has edited it. It then replaces the entries from which it was drafted. */
   edited: string | null;
 }
@@ -73,6 +75,7 @@ const DEFAULTS: Entries = {
   budget: null,
   days: null,
   restrictTo: '',
+  allowUnverified: false,
   edited: null,
 };
 export const DEFAULT_DEADLINE_DAYS = 14;
@@ -166,6 +169,7 @@ export class NewRunForm {
         size,
         isLocal: on === 'local' && !this.isTenant,
         restrictTo: this.entries.restrictTo || undefined,
+        allowUnverified: this.entries.allowUnverified || undefined,
         ...given,
       }
     );
@@ -309,6 +313,11 @@ export class NewRunForm {
       sharesName: this.entries.sharesName,
       budget: this.tenant.data?.isFree ? undefined : this.budget?.toFixed(6),
       key: this.#submitted.key,
+    }).catch((error: unknown) => {
+      // The server has said what became of this submission, so the next one is new.
+      if (error instanceof ApiError && error.problem.status >= 400 && error.problem.status < 500)
+        this.#submitted = undefined;
+      throw error;
     });
     return `/${kind}/${encodeURIComponent(id)}`;
   }

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { BudgetGuard } from '../../../src/host/community/budget-guard.ts';
-import type { LeaseView } from '../../../src/market/server/schema.ts';
+import type { LeaseView } from '../../src/market/server/schema.ts';
+import { BudgetGuard } from '../../src/run/market/budget-guard.ts';
 
 /** A token costs one micro-credit at the promised speed, and at most two. The job has 10 rounds of 1,000 tokens. */
 const TERMS = {

@@ -2,8 +2,7 @@ import type { Settlement } from '../../market/agents/tenant/settlement.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { BidView, LeaseView } from '../../market/server/schema.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { RunNow } from '../../run/views/run-source.ts';
-import type { JobPlan } from './job-record.ts';
+import type { RunNow } from '../views/run-source.ts';
 
 /** How long a job waits for the bids of its other machines after one that it could not afford. */
 const CHEAPER_BID_MS = 60_000;
@@ -22,6 +21,12 @@ function rateOf(
   return Math.min(price.perMTokensMicro / 1e6, byTime);
 }
 
+/** The work of a run, whose `steps` are those of one island. */
+interface Plan {
+  readonly tokens: number;
+  readonly steps: number;
+}
+
 interface Run {
   now(): Pick<RunNow, 'runStep' | 'nextMergeStep' | 'tokensPerS' | 'merges'>;
 }
@@ -30,7 +35,7 @@ interface Run {
 export class BudgetGuard {
   /** The credits that the market has not billed. */
   leftMicro = 0;
-  readonly #plan: Pick<JobPlan, 'tokens' | 'steps'>;
+  readonly #plan: Plan;
   readonly #run: Run;
   readonly #warn: (sentence: string) => void;
   /** Since when every bid has been too expensive, and the cost of a round at the last. */
@@ -39,7 +44,7 @@ export class BudgetGuard {
   #countedMerges = 0;
   #hasWarned = false;
 
-  constructor(plan: Pick<JobPlan, 'tokens' | 'steps'>, run: Run, warn: (sentence: string) => void) {
+  constructor(plan: Plan, run: Run, warn: (sentence: string) => void) {
     this.#plan = plan;
     this.#run = run;
     this.#warn = warn;

@@ -72,18 +72,50 @@ export class MergedSteps {
     if (this.#byRunStep.size > KEPT_MERGES) this.#byRunStep.delete(this.#byRunStep.keys().next().value!);
   }
 
-  /** The number as text. It is the run's step if merged steps are not counted, or were before a restart. */
-  at(runStep: number): string {
-    const merged = this.#byRunStep.get(runStep);
-    const isOtherCount = merged === undefined && [...this.#byRunStep].some(([step, steps]) => step !== steps);
-    return `${integer(merged ?? runStep)}${isOtherCount && runStep > 0 ? ' per island' : ''}`;
+  /** Takes the counts of a merge or a rollback. */
+  observe(record: { kind: string; runStep?: number; toStep?: number; mergedSteps?: number | undefined }): void {
+    if (record.kind === 'merge' || record.kind === 'rollback')
+      this.take(record.toStep ?? record.runStep!, record.mergedSteps);
   }
+
+  /** A step from before a restart is converted at the ratio of the oldest known merge. */
+  readonly at: StepScale = (runStep) => {
+    const [known = 1, merged = 1] = [...this.#byRunStep].find(([step]) => step > 0) ?? [];
+    return this.#byRunStep.get(runStep) ?? Math.round((runStep * merged) / known);
+  };
 }
 
-/** Checkpoints and validations have the run's step, which needs this label where it is not the count of `progress`. */
-export const runStepUnit = (line: Pick<RunLine, 'progress' | 'runStep' | 'steps'>): string => {
-  const { steps = line.runStep, totalSteps = line.steps } = line.progress ?? {};
-  return (totalSteps === null ? steps >= 2 * line.runStep && steps > 0 : totalSteps !== line.steps)
-    ? ' per island'
-    : '';
-};
+/** Converts the run's step, which JSON fields count per planned island, to the merged steps that users are shown. */
+export type StepScale = (runStep: number) => number;
+
+type Counted = Pick<RunLine, 'runStep' | 'steps'> & { readonly progress?: Progress | undefined };
+
+/** The merged steps that one of the run's steps stands for: the number of islands that the plan has. */
+export function plannedStepRatio({ runStep, steps, progress }: Counted): number {
+  if (progress === undefined) return 1;
+  const ratio = progress.totalSteps === null ? progress.steps / runStep : progress.totalSteps / steps;
+  return Number.isFinite(ratio) ? Math.max(1, Math.round(ratio)) : 1;
+}
+
+/**
+ * Exact for the current step, and wherever the islands share a total. If each island has its own steps and their
+ * number has changed, earlier steps are converted at the run's mean ratio.
+ */
+export function stepScaleOf(run: Counted): StepScale {
+  const planned = plannedStepRatio(run);
+  if (planned === 1 || run.progress === undefined) return (step) => step;
+  const { steps: done, totalSteps } = run.progress;
+  const isOnPlan = run.runStep === 0 || Math.abs(done - planned * run.runStep) < planned;
+  const ratio = isOnPlan ? planned : done / run.runStep;
+  return (step) => (step === run.runStep ? done : Math.min(Math.round(ratio * step), totalSteps ?? Infinity));
+}
+
+export const jobStepsOf = (job: Pick<HostedJob, 'step' | 'steps' | 'work'>): Counted => ({
+  runStep: job.step,
+  steps: job.steps,
+  progress: jobProgressOf(job),
+});
+
+/** An ended run may have stopped before its last step, so its ratio is that of the steps that it has taken. */
+export const summaryStepScale = ({ steps = 0, work }: Partial<Pick<EndedCounts, 'steps' | 'work'>>): StepScale =>
+  stepScaleOf({ runStep: steps, steps, progress: { steps: work?.steps ?? steps, totalSteps: null } });

@@ -1,5 +1,5 @@
 import { count, integer } from '../util/format.ts';
-import { progressOf } from './progress.ts';
+import { progressOf, type StepScale } from './progress.ts';
 import type { Work } from './work.ts';
 
 /** The words for a run's merged work, which the summary, the model card, the command line and the app share. */
@@ -51,5 +51,5 @@ export function shortfallText(work: Work): string {
 }
 
 /** Null if the saved model holds all merged work. */
-export const savedText = ({ savedStep }: Work): string | null =>
-  savedStep === undefined ? null : `the model of step ${integer(savedStep)}, which had the lowest validation loss`;
+export const savedText = ({ savedStep }: Work, at: StepScale): string | null =>
+  savedStep === undefined ? null : `the model of step ${integer(at(savedStep))}, which had the lowest validation loss`;

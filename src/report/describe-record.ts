@@ -1,3 +1,4 @@
+import type { StepScale } from '../api-schemas/progress.ts';
 import { sourceLossesText } from '../api-schemas/source-text.ts';
 import type { ScheduleRecord } from '../coordinator/core/schedule/schedule-state.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
@@ -12,12 +13,12 @@ import type { LiveRecord } from './records.ts';
 import { describeRlRecord } from './rl-text.ts';
 
 /** One log sentence for a record; undefined if only charts use it. Sanitized, as it quotes untrusted island text. */
-export function describeRecord(record: LiveRecord): string | undefined {
-  const sentence = sentenceOf(record);
+export function describeRecord(record: LiveRecord, at: StepScale = (step) => step): string | undefined {
+  const sentence = sentenceOf(record, at);
   return sentence === undefined ? undefined : sanitized(sentence);
 }
 
-function sentenceOf(record: LiveRecord): string | undefined {
+function sentenceOf(record: LiveRecord, at: StepScale): string | undefined {
   switch (record.kind) {
     case 'phase':
       return `${record.phase}: ${record.reason}`;
@@ -38,24 +39,24 @@ function sentenceOf(record: LiveRecord): string | undefined {
       const subject = abbreviatedList(
         record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`),
       );
-      return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
+      return `merged at step ${at(record.runStep)} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${lossFigure(record.loss, 4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.sourceLosses === undefined ? '' : `: ${sourceLossesText(record.sourceLosses)}`}${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
+      return `validation loss ${lossFigure(record.loss, 4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${at(record.runStep)} (${integer(record.tokens)} held-out targets of the run)${record.sourceLosses === undefined ? '' : `: ${sourceLossesText(record.sourceLosses)}`}${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
     case 'checkpoint':
-      return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
+      return `checkpoint ${record.checkpoint} is complete at step ${at(record.runStep)}${without(record.missing)}`;
     case 'rollback':
-      return `the run returns from step ${record.fromStep} to step ${record.toStep}: ${record.reason}`;
+      return `the run returns from step ${at(record.fromStep)} to step ${at(record.toStep)}: ${record.reason}`;
     case 'took-records':
       return `${count(record.merges, 'merge')}, from version ${record.version} of fragment ${record.fragment} on: replayed as recorded, although this version of Heliotrope would decide differently`;
     case 'schedule':
-      return describeSchedule(record);
+      return describeSchedule(record, at);
     case 'sample':
-      return `sample at step ${record.runStep}: ${record.prompt === '' ? '' : `“${record.prompt}” → `}“${record.text.trim()}”`;
+      return `sample at step ${at(record.runStep)}: ${record.prompt === '' ? '' : `“${record.prompt}” → `}“${record.text.trim()}”`;
     case 'plan':
       return `${record.rule === null ? 'planned' : `no plan (${record.rule})`}: ${record.message}`;
     case 'evaluation-given-up':
-      return `not validated at step ${record.runStep}: ${record.reason}`;
+      return `not validated at step ${at(record.runStep)}: ${record.reason}`;
     case 'doubted':
       return `${record.island} now has the lowest priority for validation: ${record.reason}`;
     case 'left-out':
@@ -128,7 +129,7 @@ const readsUnevenly = ({ leasesData, innerSteps, minSteps, maxSteps }: ScheduleR
 export const hasScheduleAdvice = (record: ScheduleRecord): boolean =>
   record.soonerAlone !== undefined || readsUnevenly(record);
 
-function describeSchedule(record: ScheduleRecord): string {
+function describeSchedule(record: ScheduleRecord, at: StepScale): string {
   const { runStep, innerSteps, minSteps, maxSteps, roundS, exchangeS, isOverlapped, soonerAlone } = record;
   const steps =
     minSteps === maxSteps ? count(maxSteps, 'step') : `${integer(minSteps)} to ${integer(maxSteps)} steps, by speed`;
@@ -141,5 +142,5 @@ function describeSchedule(record: ScheduleRecord): string {
     soonerAlone === undefined
       ? ''
       : `. More islands do not finish this run sooner: ${soonerAlone} alone would reach the same loss at least as soon. Use \`islands: 1\`, or faster links`;
-  return `from step ${runStep}, a round takes ${duration(roundS)} (${steps}); ${merge}${coverage}${advice}`;
+  return `from step ${at(runStep)}, a round takes ${duration(roundS)} (${steps}); ${merge}${coverage}${advice}`;
 }

@@ -1,3 +1,4 @@
+import { type StepScale, summaryStepScale } from '../api-schemas/progress.ts';
 import type { LimitedLoss } from '../coordinator/core/validation/evaluation-state.ts';
 import { count, lossFigure, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
@@ -94,11 +95,14 @@ export function headlineOf(
 export const divergenceLines = ({ diverged }: Pick<Summary, 'diverged'>): readonly string[] =>
   diverged === undefined ? [] : [`${diverged.what.replace(/^t/, 'T')}.`, `${diverged.remedy}.`];
 
+type Counts = Partial<Pick<Summary, 'steps' | 'work'>>;
+
 /** One line for each return to an earlier step. */
-export const rollbackLines = ({ rollbacks = [] }: Pick<Summary, 'rollbacks'>): readonly string[] =>
-  rollbacks.map(
-    ({ fromStep, toStep, reason }) => `The run returned from step ${fromStep} to step ${toStep}: ${reason}.`,
-  );
+export const rollbackLines = (s: Pick<Summary, 'rollbacks'> & Counts): readonly string[] =>
+  (s.rollbacks ?? []).map(({ fromStep, toStep, reason }) => {
+    const [from, to] = [fromStep, toStep].map(summaryStepScale(s));
+    return `The run returned from step ${from} to step ${to}: ${reason}.`;
+  });
 
 /** A validation loss above this multiple of its minimum counts as overfitting rather than noise. */
 const OVERFIT_RATIO = 1.01;
@@ -108,14 +112,15 @@ function bestModelNotice(
   before: number | null,
   after: number,
   lowest: Summary['lowestLoss'],
+  at: StepScale,
 ): string {
   const later =
     lastLoss === null || lastLoss <= after ? '' : `; by the end the loss had risen to ${lossFigure(lastLoss, 4)}`;
   const isWorse = before !== null && after > OVERFIT_RATIO * before;
   const advice = isWorse ? '; it is worse than the initial model: a lower learning rate or more data may help' : '';
   if (later === '' && lowest != null && lowest.step > 0 && lowest.step < step && lowest.loss < after)
-    return `the saved model is the last one; the lower loss at step ${lowest.step}, ${lossFigure(lowest.loss, 4)}, is within the noise of the validation data${advice}`;
-  return `the saved model is the best checkpoint, from step ${step}${later}${advice}`;
+    return `the saved model is the last one; the lower loss at step ${at(lowest.step)}, ${lossFigure(lowest.loss, 4)}, is within the noise of the validation data${advice}`;
+  return `the saved model is the best checkpoint, from step ${at(step)}${later}${advice}`;
 }
 
 /** Names the step of the best model, or warns if the validation loss has risen from its minimum. Otherwise null. */
@@ -126,14 +131,18 @@ export function overfittingNotice({
   best,
   privacy,
   examplePrivacy,
-}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best' | 'privacy' | 'examplePrivacy'>): string | null {
+  ...counts
+}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best' | 'privacy' | 'examplePrivacy'> & Counts):
+  | string
+  | null {
+  const at = summaryStepScale(counts);
   // The run's other losses are the islands', so only theirs can be compared.
   const { before, after } = validationLoss.onIslands ?? validationLoss;
-  if (best !== undefined && after !== null) return bestModelNotice(best, before, after, lowestLoss);
+  if (best !== undefined && after !== null) return bestModelNotice(best, before, after, lowestLoss, at);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;
   const noise = (privacy ?? examplePrivacy) === undefined ? '' : 'less privacy noise, ';
-  return `the loss was lowest at step ${lowestLoss.step}, ${lossFigure(lowestLoss.loss, 4)}, and has risen since: ${noise}early stopping (stop.patience), a lower learning rate or more data may help`;
+  return `the loss was lowest at step ${at(lowestLoss.step)}, ${lossFigure(lowestLoss.loss, 4)}, and has risen since: ${noise}early stopping (stop.patience), a lower learning rate or more data may help`;
 }
 
 /** The part of {@link overfittingNotice} that calls for other settings. Otherwise null. */
@@ -145,8 +154,10 @@ export function overfittingWarning(s: Parameters<typeof overfittingNotice>[0]): 
     : null;
 }
 
-export const suspensionLines = ({ suspensions = [] }: Pick<Summary, 'suspensions'>): readonly string[] =>
-  suspensions.map(({ island, step, reason }) => `${island} was suspended at step ${step}: ${reason}.`);
+export const suspensionLines = (s: Pick<Summary, 'suspensions'> & Counts): readonly string[] =>
+  (s.suspensions ?? []).map(
+    ({ island, step, reason }) => `${island} was suspended at step ${summaryStepScale(s)(step)}: ${reason}.`,
+  );
 
 /** Who has measured the final loss, unless it is the usual mean of several islands. */
 export function measurerOf({ lossMeasuredBy: by }: Pick<Summary, 'lossMeasuredBy'>): string | undefined {

@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import pc from 'picocolors';
-import { summaryProgressOf } from '../api-schemas/progress.ts';
+import { summaryProgressOf, summaryStepScale } from '../api-schemas/progress.ts';
 import { splitSample } from '../api-schemas/sample-text.ts';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { epochsText, shortfallText } from '../api-schemas/work-text.ts';
@@ -165,14 +165,13 @@ function resultFacts(s: Summary): readonly Fact[] {
   const note = s.isLossUnconfirmed ? undefined : s.lossNotice;
   const savedStep = s.best?.step ?? s.diverged?.keptStep ?? s.steps;
   const isLast = savedStep === (s.checkpointStep ?? s.steps);
-  const unit = summaryProgressOf(s).steps > s.steps && s.islands > 1 ? ' per island' : '';
   const by = measurerOf(s) === undefined ? '' : `, measured by ${measurerOf(s)}`;
   const text =
     name === 'training loss'
       ? `${loss(after)} (the run had no validation)`
       : (before ?? after) === null && !s.isLossUnconfirmed
         ? `unknown${s.privateData === true ? ', because no site sent a score' : ''}`
-        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${measuredBaseOf(s)}${isLast ? '' : ` (the saved model, from step ${integer(savedStep)}${unit})`}`;
+        : `${loss(before)} → ${s.isLossUnconfirmed && after === null ? 'unconfirmed' : loss(after)}${by}${measuredBaseOf(s)}${isLast ? '' : ` (the saved model, from step ${integer(summaryStepScale(s)(savedStep))})`}`;
   return [
     { priority: 'essential', label: name, text, fit: 'wrap' },
     ...(second === null || s.accuracy === null

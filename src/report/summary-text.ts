@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import pc from 'picocolors';
+import { summaryStepScale } from '../api-schemas/progress.ts';
 import { splitSample } from '../api-schemas/sample-text.ts';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { usageText } from '../api-schemas/source-text.ts';
@@ -118,7 +119,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
     ...(s.work === undefined ? [] : workFacts(s.work)).map(([label, text]) => fact(label, text)),
     ...(s.checkpointStep === undefined
       ? []
-      : [fact('checkpoint', `a resume continues from step ${integer(s.checkpointStep)}`)]),
+      : [fact('checkpoint', `a resume continues from step ${integer(summaryStepScale(s)(s.checkpointStep))}`)]),
     ...(s.skippedSteps === 0
       ? []
       : [fact('skipped', `${integer(s.skippedSteps)} steps whose gradient was not finite; see docs/guides/models.md`)]),

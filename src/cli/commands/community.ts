@@ -2,9 +2,9 @@ import { Option } from 'commander';
 import type { ServeOptions } from '../../api/host-options.ts';
 import { SERVE_DEFAULTS } from '../../api/serve.ts';
 import type { HostedJob, JobList } from '../../api-schemas/community.ts';
+import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { HelioError } from '../../util/errors.ts';
-import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
 import { type CommandContext, type Registrar, stopSignalFor } from '../common/context.ts';
@@ -122,5 +122,5 @@ async function listJobs(context: CommandContext): Promise<number> {
   return printResult(context, jobs, jobs.length === 0 ? ['No jobs.'] : jobs.map(describeJob));
 }
 
-const describeJob = ({ id, tenant, tenantName = tenant, state, step, steps, name }: HostedJob): string =>
-  `${id}  ${tenantName.padEnd(12)} ${state.padEnd(10)} step ${integer(step)} of ${integer(steps)}  ${sanitized(name)}`;
+const describeJob = (job: HostedJob): string =>
+  `${job.id}  ${(job.tenantName ?? job.tenant).padEnd(12)} ${job.state.padEnd(10)} ${progressText(jobProgressOf(job))}  ${sanitized(job.name)}`;

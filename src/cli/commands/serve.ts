@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { hostOptions, listenAddress, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
 import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
+import { MergedSteps, type StepScale } from '../../api-schemas/progress.ts';
 import { loadRun } from '../../config/run-file.ts';
 import { tenantOfRun } from '../../host/auth/visitor.ts';
 import type { CommunitySettings } from '../../host/community/community.ts';
@@ -289,6 +290,7 @@ export async function serveMany(
   const at = listenAddress(options, readHostAddress(hostFolder(context.runs)));
   const log = options.log === 'json' ? jsonLog() : undefined;
   const cluster = await joinCluster(options, context);
+  const merged = new Map<string | undefined, MergedSteps>();
   const host = await RunHost.open({
     ...hostOptions(options, at, context),
     cluster,
@@ -309,7 +311,9 @@ export async function serveMany(
       if (options.jsonl === true) process.stdout.write(`${json({ run: run ?? null, ...line })}\n`);
       else if (log !== undefined) log(line, run);
       else {
-        const sentence = describeLine(line);
+        if (!merged.has(run)) merged.set(run, new MergedSteps());
+        if (line.kind === 'record') merged.get(run)!.observe(line.record);
+        const sentence = describeLine(line, merged.get(run)!.at);
         if (sentence !== undefined) tell(run === undefined ? sentence : `${run}: ${sentence}`);
       }
     },
@@ -351,7 +355,7 @@ function requireDataRoot(folder: string): string {
 }
 
 /** The events that a multi-run host prints. The dashboard shows the rest. */
-function describeLine(line: ServeLine): string | undefined {
+function describeLine(line: ServeLine, at: StepScale): string | undefined {
   switch (line.kind) {
     case 'serving':
       return `waiting for ${count(line.islands, 'island')}. To join: ${joinCommand(line.isExternal, line.invitation)}`;
@@ -359,7 +363,7 @@ function describeLine(line: ServeLine): string | undefined {
       return `waiting for the first island, which uploads the model. To join: ${joinCommand(true, line.invitation)}`;
     case 'record':
       return ['phase', 'offence', 'rollback', 'schedule'].includes(line.record.kind)
-        ? describeRecord(line.record)
+        ? describeRecord(line.record, at)
         : undefined;
     case 'join-request':
       return describeJoinRequest(line);

@@ -10,6 +10,7 @@ import {
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
+import { progressOf } from '../../api-schemas/progress.ts';
 import { loadRun, type RunFileSource } from '../../config/run-file.ts';
 import { withoutRepeats } from '../../engine-choice/select-engine.ts';
 import type { LocalRun } from '../../launch/local/local-run.ts';
@@ -241,7 +242,13 @@ export async function trainLocally(
     onFolder?.(event.folder);
     const earlier = file === undefined ? unlessDamaged(() => readStoredSummary(event.folder)) : undefined;
     const step = (earlier?.steps === event.fromStep ? earlier.checkpointStep : undefined) ?? event.fromStep;
-    if (step > 0) display.say(`resuming after step ${integer(step)}${event.islands > 1 ? ' per island' : ''}`);
+    const { steps } = progressOf({
+      runStep: event.fromStep,
+      steps: step,
+      work: event.work,
+      trainedStep: event.islands === 1 ? step : undefined,
+    });
+    if (step > 0) display.say(`resuming after step ${integer(steps)}`);
     if (event.keptAs !== null && isInterrupted(event.keptAs))
       display.say(`to resume the earlier run: heliotrope train --resume ${runArgument(event.keptAs)}`);
   };

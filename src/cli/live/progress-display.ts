@@ -98,7 +98,7 @@ export class ProgressDisplay {
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
     if (this.#work !== undefined) this.#work = { ...this.#work, steps: record.mergedSteps ?? this.#work.steps };
-    if (record.kind === 'merge' && this.#work !== undefined) this.#merged.take(record.runStep, record.mergedSteps);
+    if (this.#work !== undefined) this.#merged.observe(record);
     if (!this.#live) for (const news of this.#panel?.news() ?? []) this.say(news);
     if (this.#hasParent) this.#report(record);
     const sentence = this.#sentenceOf(record);
@@ -142,27 +142,27 @@ export class ProgressDisplay {
         // A process that has ended is reported by its supervisor.
         if (isAlone && !(record.phase === 'paused' && this.#view.training.islands > 0))
           return ONE_MACHINE_PHASES[record.phase];
-        return describeRecord(record);
+        return describeRecord(record, this.#merged.at);
       case 'island':
         // The extra panel already shows simulated homes joining and leaving.
-        return this.#isBrief || this.#panel !== undefined ? undefined : describeRecord(record);
+        return this.#isBrief || this.#panel !== undefined ? undefined : describeRecord(record, this.#merged.at);
       case 'schedule': {
         const hasAdvice = hasScheduleAdvice(record);
         const isNews = !isAlone && !this.#schedules.has(hasAdvice) && (hasAdvice || !this.#isBrief);
         this.#schedules.add(hasAdvice);
-        return isNews || this.#detail === 'all' ? describeRecord(record) : undefined;
+        return isNews || this.#detail === 'all' ? describeRecord(record, this.#merged.at) : undefined;
       }
       case 'left-out':
-        return this.#isBrief ? undefined : describeRecord(record);
+        return this.#isBrief ? undefined : describeRecord(record, this.#merged.at);
       case 'examples':
-        return record.examples === null ? describeRecord(record) : undefined;
+        return record.examples === null ? describeRecord(record, this.#merged.at) : undefined;
       case 'rl-validation':
       case 'rl-rejected':
       case 'rl-warning':
       case 'rollback':
       case 'suspension':
       case 'readmission':
-        return describeRecord(record);
+        return describeRecord(record, this.#merged.at);
       default:
         return undefined;
     }
@@ -211,7 +211,7 @@ export class ProgressDisplay {
     const fraction = progressFraction(progress);
     return [
       `${progressText(progress)}${fraction === null ? '' : ` (${percent(fraction)})`}`,
-      loss && `validation loss ${lossFigure(loss.loss, 4)} at step ${this.#merged.at(loss.runStep)}`,
+      loss && `validation loss ${lossFigure(loss.loss, 4)} at step ${integer(this.#merged.at(loss.runStep))}`,
       loss === undefined && !this.#live && this.#detail === 'one-machine' ? this.#ownLoss() : undefined,
       // A log has no table that shows the islands at work between two merges.
       this.#live || this.#detail === 'one-machine' || view.unmergedSteps === 0

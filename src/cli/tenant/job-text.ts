@@ -3,7 +3,7 @@
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
 import type { JobMachines } from '../../api-schemas/machines.ts';
-import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
+import { jobProgressOf, jobStepsOf, progressText, stepScaleOf } from '../../api-schemas/progress.ts';
 import {
   againstOneMachine,
   quotedWorkText,
@@ -119,7 +119,7 @@ export function jobLines(job: HostedJob): readonly string[] {
     ...machineLines(job),
     ...rows({
       coverage: job.work === undefined ? null : coverageText(job.work),
-      saved: job.work === undefined ? null : savedText(job.work),
+      saved: job.work === undefined ? null : savedText(job.work, stepScaleOf(jobStepsOf(job))),
       cost:
         budgetMicro === null ? null : `${formatCredits(spentMicro)} of at most ${formatCredits(budgetMicro)} credits`,
       emissions: emissionsRow(job, shownEmissions(job)),

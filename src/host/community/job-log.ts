@@ -2,6 +2,7 @@ import { MergedSteps } from '../../api-schemas/progress.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import { machineOf } from '../../report/machine-work.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';
 import { type MachineNames, renamedIsland } from './machine-names.ts';
 import { noticeForTenant } from './tenant-errors.ts';
@@ -54,7 +55,7 @@ export class JobLog {
 
   /** A run's step in the count of the job's progress. */
   stepAt(run: string, runStep: number): string {
-    return (this.#runs.get(run)?.merged ?? new MergedSteps()).at(runStep);
+    return integer(this.#runs.get(run)?.merged.at(runStep) ?? runStep);
   }
 }
 
@@ -66,8 +67,9 @@ const withMachineNames = (text: string, memory: RunMemory): string =>
 function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEntry[] {
   const withDetail = (level: LogLevel, text?: string): readonly LogEntry[] => [
     ...(text === undefined ? [] : [{ level, text }]),
-    { level: 'detail', text: describeRecord(record)! },
+    { level: 'detail', text: describeRecord(record, memory.merged.at)! },
   ];
+  memory.merged.observe(record);
   switch (record.kind) {
     case 'phase':
       memory.isEnding = ENDING_PHASES.has(record.phase);
@@ -94,26 +96,22 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
         'warn',
         `The machine ${nameOf(record.island, memory)} is suspended from the job: ${record.reason}.`,
       );
-    case 'merge':
-      memory.merged.take(record.runStep, record.mergedSteps);
-      return [];
     case 'rollback':
-      memory.merged.take(record.toStep, record.mergedSteps);
       return withDetail(
         'warn',
-        `The job returns from step ${memory.merged.at(record.fromStep)} to step ${memory.merged.at(record.toStep)}, ${record.skippedSteps === undefined ? 'to undo invalid work' : `after a loss spike: ${record.reason}`}.`,
+        `The job returns from step ${integer(memory.merged.at(record.fromStep))} to step ${integer(memory.merged.at(record.toStep))}, ${record.skippedSteps === undefined ? 'to undo invalid work' : `after a loss spike: ${record.reason}`}.`,
       );
     case 'evaluation-given-up':
-      return withDetail('warn', `Step ${memory.merged.at(record.runStep)}: the model could not be validated.`);
+      return withDetail('warn', `Step ${integer(memory.merged.at(record.runStep))}: the model could not be validated.`);
     case 'rl-validation':
       return [
         {
           level: 'info',
-          text: `Step ${memory.merged.at(record.runStep)}: held-out reward ${record.reward.toFixed(4)}.`,
+          text: `Step ${integer(memory.merged.at(record.runStep))}: held-out reward ${record.reward.toFixed(4)}.`,
         },
       ];
     case 'rl-warning':
-      return [{ level: 'warn', text: withMachineNames(describeRecord(record)!, memory) }];
+      return [{ level: 'warn', text: withMachineNames(describeRecord(record, memory.merged.at)!, memory) }];
     default:
       return [];
   }

@@ -1,8 +1,10 @@
 /** Translates between OpenAI's fine-tuning jobs and ours. */
+
 import { stringify } from 'yaml';
 import { z } from 'zod';
 import { creditsSchema } from '../../api-schemas/commands.ts';
 import type { HostedJob, JobEvent } from '../../api-schemas/community.ts';
+import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { resultFileOf } from './files.ts';
 import { BOOKKEEPING, FieldError, only, unsupported } from './wire.ts';
@@ -116,11 +118,12 @@ const STATUSES = {
   failed: 'failed',
 } as const satisfies Record<HostedJob['state'], string>;
 
-function errorOf({ id, state, status, error, step, steps }: HostedJob) {
+function errorOf(job: HostedJob) {
+  const { id, state, status, error } = job;
   if (state === 'stopped' && status.reason === 'incomplete')
     return { code: 'incomplete', message: status.next!.what, param: null };
   if (state === 'stopped') {
-    const message = `The job reached its budget or deadline at step ${step} of ${steps}. To continue it: heliotrope runs extend ${id}.`;
+    const message = `The job reached its budget or deadline at ${progressText(jobProgressOf(job))}. To continue it: heliotrope runs extend ${id}.`;
     return { code: 'stopped', message, param: null };
   }
   return error === null ? null : { code: error.code, message: `${error.what} ${error.remedy}`, param: null };

@@ -1,3 +1,4 @@
+import { MergedSteps } from '../../api-schemas/progress.ts';
 import { runTotals, type Totals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
@@ -32,6 +33,7 @@ export class Journal {
   readonly #options: JournalOptions;
   readonly #telemetry: Telemetry;
   readonly #metrics: LogFile;
+  readonly #merged = new MergedSteps();
   readonly #events: LogFile;
   readonly #startMs = performance.now();
   /** When each island's progress was last logged, for downsampling a long run. */
@@ -96,7 +98,8 @@ export class Journal {
 
   #write(record: LiveRecord): void {
     if (this.#shouldLog(record)) this.#metrics.append(json(record));
-    const sentence = describeRecord(record);
+    this.#merged.observe(record);
+    const sentence = describeRecord(record, this.#merged.at);
     if (sentence !== undefined)
       this.#events.append(`${new Date(1000 * this.#options.nowS()).toISOString()} ${sentence}`);
   }

@@ -6,6 +6,7 @@ import { storedJobOf } from '../../config/run-file.ts';
 import { RUN_IS_OVER } from '../../coordinator/api/island-status.ts';
 import { meanLoss } from '../../coordinator/api/run-totals.ts';
 import { totalProgress } from '../../coordinator/core/membership/membership.ts';
+import { isOver } from '../../coordinator/core/state.ts';
 import type { SiteQuality } from '../../coordinator/core/validation/site-quality.ts';
 import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
@@ -36,13 +37,12 @@ export async function openEndedRun(
 ): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
   const file = storedJobOf(folder);
-  // If another process has resumed the run, its summary is outdated.
-  const summary = hosted ? undefined : readSummary(folder);
+  const stored = await withTotals(readStore(path.join(folder, 'run.sqlite')));
+  const summary = hosted ? undefined : await unlessOutdated(readSummary(folder), stored);
   const job = { ...file, sample: { ...file.sample, prompt: file.sample.prompt ?? summary?.samples?.prompt } };
   const costs = readStoredCosts<Machine>(folder);
   const startedAt = summary?.startedAt ?? costs.startedAt;
   const startedAtS = startedAt === undefined ? changedAtS(path.join(folder, 'run.yaml')) : Date.parse(startedAt) / 1000;
-  const stored = await withTotals(readStore(path.join(folder, 'run.sqlite')));
   const replayed =
     stored !== undefined && summary !== undefined
       ? undefined
@@ -102,6 +102,18 @@ export async function openEndedRun(
       await replayed?.history.close();
     },
   };
+}
+
+/** A run that was resumed keeps the summary of its earlier end until it ends again. */
+async function unlessOutdated(
+  summary: EndedSummary | undefined,
+  history: StoredHistory | undefined,
+): Promise<EndedSummary | undefined> {
+  const [phase] = (await history?.records({ kinds: ['phase'], most: 1 })) ?? [];
+  const [merge] = (await history?.records({ kinds: ['merge'], most: 1 })) ?? [];
+  const isUnfinished = phase?.record.kind === 'phase' && !isOver(phase.record.phase);
+  const isFurther = merge?.record.kind === 'merge' && merge.record.runStep > (summary?.steps ?? 0);
+  return isUnfinished && isFurther ? undefined : summary;
 }
 
 const changedAtS = (file: string): number => statSync(file).mtimeMs / 1000;

@@ -1,10 +1,12 @@
 import type { Events, EventView } from '../../api-schemas/history.ts';
+import type { StepScale } from '../../api-schemas/progress.ts';
 import { isRoutine } from '../../api-schemas/routine-events.ts';
 import type { Run } from '../../api-schemas/runs.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { RECORD_KINDS, type RecordKind, type StoredRecord } from '../../coordinator/store/series.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { describeRecord } from '../../report/describe-record.ts';
+import { stepScaleIn } from './overview.ts';
 import type { RunSource } from './run-source.ts';
 
 /** The event log: records as sentences, each with a severity and a suggested command. */
@@ -35,7 +37,7 @@ export async function eventsOf(
   const wanted = search.toLowerCase();
   const isFiltered = wanted !== '' || island !== undefined || !routine;
   const { state, standing } = source.now();
-  const now = { run: source.run, state, fix: standing.fix };
+  const now = { run: source.run, state, fix: standing.fix, at: stepScaleIn(source) };
   const events: EventView[] = [];
   let untilS = before;
   let toS: number | null = null;
@@ -83,11 +85,11 @@ function concerns(record: RunRecord, { island }: EventView, asked: string | unde
   return record.kind === 'checkpoint' && record.missing.includes(asked);
 }
 
-type CurrentRun = Pick<Run, 'run' | 'state'> & Pick<ExplainedStatus, 'fix'>;
+type CurrentRun = Pick<Run, 'run' | 'state'> & Pick<ExplainedStatus, 'fix'> & { readonly at: StepScale };
 
 /** Undefined for records that only the charts use. */
 function eventOf({ atS, record }: StoredRecord, now: CurrentRun): EventView | undefined {
-  const sentence = describeRecord({ ...record, atS });
+  const sentence = describeRecord({ ...record, atS }, now.at);
   if (sentence === undefined) return undefined;
   const island = 'island' in record ? record.island : null;
   return { atS, kind: record.kind, island, sentence, ...severityOf(record, now) };

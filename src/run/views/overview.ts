@@ -1,4 +1,4 @@
-import { progressIn, progressOf, progressText, runStepUnit } from '../../api-schemas/progress.ts';
+import { progressIn, progressOf, progressText, type StepScale, stepScaleOf } from '../../api-schemas/progress.ts';
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { shortfallText } from '../../api-schemas/work-text.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
@@ -64,6 +64,11 @@ export function runProgressOf(source: RunSource, now: RunNow): NonNullable<RunLi
     trainedStep: keepsSteps ? trainedStep : undefined,
   });
   return { ...progress, tokens: keepsSteps || work === undefined ? now.tokens : work.tokens };
+}
+
+export function stepScaleIn(source: RunSource): StepScale {
+  const now = source.now();
+  return stepScaleOf({ runStep: now.runStep, steps: source.job.stop.steps, progress: runProgressOf(source, now) });
 }
 
 async function newestLosses({ history }: RunSource): Promise<readonly number[]> {
@@ -188,7 +193,7 @@ function bestSentence(source: RunSource, line: RunLine): string {
   const { runStep, bestStep = runStep } = source.now();
   return bestStep === runStep
     ? ''
-    : ` The model and its loss are those of the best checkpoint, from step ${bestStep}${runStepUnit(line)}.`;
+    : ` The model and its loss are those of the best checkpoint, from step ${stepScaleOf(line)(bestStep)}.`;
 }
 
 function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {

@@ -89,7 +89,7 @@ it('does not halve the coverage because the last batch reaches into the next epo
 it('names the saved step only if it is not the last', () => {
   const summary = { steps: 50, work: workAfter(ONE_EPOCH, [50, 50]), validationLoss: {}, islandDetails: [] };
   const savedAt = (runStep: number) =>
-    savedText(withBestModel(summary as never, { validated: { runStep } } as never).work!);
+    savedText(withBestModel(summary as never, { validated: { runStep } } as never).work!, (step) => step);
   expect([savedAt(20), savedAt(50)]).toEqual([expect.stringContaining('step 20'), null]);
 });
 

@@ -1,4 +1,5 @@
 import type { Curve } from '../../../src/api-schemas/history.ts';
+import type { StepScale } from '../../../src/api-schemas/progress.ts';
 import type { Emissions } from '../../../src/energy/accounting/emissions.ts';
 import {
   bytes,
@@ -30,10 +31,10 @@ const plain = (value: number): string =>
 /** The run's unit, capitalized for titles. */
 export const UNITS = { tokens: 'Tokens', examples: 'Examples' } as const;
 
-const xAxesIn = (unit: Curve['unit'], stepLabel: string): Readonly<Record<XAxis, XAxisSpec>> => ({
+const xAxesIn = (unit: Curve['unit']): Readonly<Record<XAxis, XAxisSpec>> => ({
   step: {
     name: 'Steps',
-    label: stepLabel,
+    label: 'steps',
     values: ({ step, trainedStep, tokens, steps }) => trainedStep ?? spread(step, tokens, steps),
     format: integer,
     missing: 'Steps are not available yet.',
@@ -68,17 +69,17 @@ const xAxesIn = (unit: Curve['unit'], stepLabel: string): Readonly<Record<XAxis,
     missing: 'This run has no electricity price.',
   },
 });
-const byUnit = (stepLabel: string) => ({
-  tokens: xAxesIn('tokens', stepLabel),
-  examples: xAxesIn('examples', stepLabel),
-});
-const [SHARED_AXES, SINGLE_MACHINE_AXES] = [byUnit('steps per island'), byUnit('steps')];
+const X_AXES_BY_UNIT = { tokens: xAxesIn('tokens'), examples: xAxesIn('examples') };
+
 /** The x axes of a run, labelled with its unit (tokens or examples). */
-export const xAxesOf = ({
-  unit,
-  trainedStep,
-}: Pick<Curve, 'unit' | 'trainedStep'>): Readonly<Record<XAxis, XAxisSpec>> =>
-  (trainedStep === undefined ? SHARED_AXES : SINGLE_MACHINE_AXES)[unit];
+export const xAxesOf = ({ unit }: Pick<Curve, 'unit'>): Readonly<Record<XAxis, XAxisSpec>> => X_AXES_BY_UNIT[unit];
+
+/** A curve's JSON counts steps per planned island. */
+export const inMergedSteps = (curve: Curve, at: StepScale): Curve => ({
+  ...curve,
+  steps: at(curve.steps),
+  step: curve.step.map(at),
+});
 
 /** Formats an axis value: 20 k, not 20.0 k. */
 export function short(value: number): string {

@@ -1,12 +1,12 @@
 <script lang="ts">
   import { lossFigure } from '../../../src/util/format.ts';
-  import { progressIn } from '../../../src/api-schemas/progress.ts';
+  import { progressIn, stepScaleOf } from '../../../src/api-schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Curve } from '../../../src/api-schemas/history.ts';
   import type { Run } from '../../../src/api-schemas/runs.ts';
   import { differences, incomparableIn, settingsOf } from '../../../src/config/run-differences.ts';
   import Chart from '../charts/Chart.svelte';
-  import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, emissionsText, integer, canBeAxis, watthours } from '../charts/curves.ts';
+  import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, emissionsText, integer, canBeAxis, inMergedSteps, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
   import { router } from '../data/router.svelte.ts';
   import { ApiError, get, getText, type Problem, queryOf, runPath } from '../data/api.ts';
@@ -57,7 +57,7 @@
       get<Curve>(runPath(name, 'curve') + queryOf({ points: 500 })),
       getText(runPath(name, 'file')),
     ]);
-    return { run, curve, settings: settingsOf(file) };
+    return { run, curve: inMergedSteps(curve, stepScaleOf(run)), settings: settingsOf(file) };
   }
 
   /** Axis labels use the first run's unit; runs with different units are hardly comparable anyway. */

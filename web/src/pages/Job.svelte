@@ -1,5 +1,6 @@
 <script lang="ts">
-  import { jobProgressOf, progressFraction } from '../../../src/api-schemas/progress.ts';
+  import { setShownStep } from '../data/shown-step.ts';
+  import { jobProgressOf, jobStepsOf, progressFraction, stepScaleOf } from '../../../src/api-schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { HostedJob } from '../../../src/api-schemas/community.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
@@ -31,6 +32,7 @@
   const resource = new Resource<HostedJob>();
   const inference = new Resource<Inference>();
   const job = $derived(resource.data);
+  setShownStep((step) => (job === undefined ? step : stepScaleOf(jobStepsOf(job))(step)));
   const emissions = $derived(job && shownEmissions(job));
   const model = $derived(job?.hasModel && job.endedAtS !== null ? inference.data : undefined);
   /** The end of the job to which `inference` belongs. A job that trains longer ends again. */

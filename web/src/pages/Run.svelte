@@ -1,6 +1,7 @@
 <script lang="ts">
+  import { setShownStep } from '../data/shown-step.ts';
   import { lossFigure } from '../../../src/util/format.ts';
-  import { progressIn, runStepUnit } from '../../../src/api-schemas/progress.ts';
+  import { progressIn, stepScaleOf } from '../../../src/api-schemas/progress.ts';
   import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
@@ -34,6 +35,7 @@
   const LANES = 24;
   const page = new RunPage(() => name);
   const run = $derived(page.run);
+  setShownStep((step) => (run === undefined ? step : stepScaleOf(run)(step)));
   const curve = polled<Curve>(page, () => runPath(name, 'curve') + queryOf({ points: POINTS }));
   const timeline = polled<Spans>(page, () => runPath(name, 'timeline') + queryOf({ most: LANES }));
   const checkpoints = polled<readonly Checkpoint[]>(page, () => runPath(name, 'checkpoints'));
@@ -99,7 +101,7 @@
   {#if run.energyBasis !== undefined}<p class="muted small">{run.energyBasis}</p>{/if}
   {#if page.over}<Outcome {name} {run} {page} />{/if}
   <Scores {run} />
-  {#if model?.input}<TryIt run={run.run} stepUnit={runStepUnit(run)} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
+  {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 
   {#if run.heldOutReward !== undefined}
     {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} {showsEmissions} />{/await}
@@ -138,6 +140,6 @@
   {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   {#if verification.data}<Verification run={run.run} verification={verification.data} />{/if}
   <!-- Before and after has the sample of a finished run. -->
-  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} stepUnit={runStepUnit(run)} checkpoints={checkpoints.data} minSamples={run.state === 'finished' && run.validationLoss !== null ? 2 : 1} />{/if}
+  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} minSamples={run.state === 'finished' && run.validationLoss !== null ? 2 : 1} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={isAlone ? undefined : run.strategy} />
 {/if}

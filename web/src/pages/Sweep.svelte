@@ -2,7 +2,7 @@
   import { lossFigure } from '../../../src/util/format.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api-schemas/sweeps.ts';
-  import { jobProgressOf, runStepUnit } from '../../../src/api-schemas/progress.ts';
+  import { jobProgressOf, jobStepsOf, stepScaleOf } from '../../../src/api-schemas/progress.ts';
   import Chart from '../charts/Chart.svelte';
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
@@ -50,7 +50,8 @@
   });
 
   const drawn = $derived.by(() => {
-    const curves = new Map(history.data?.curves.map(({ job, points }) => [job, new Map(points.map(({ step, validationLoss }) => [step, validationLoss]))]));
+    const scales = new Map(trials.map((trial) => [trial.id, stepScaleOf(jobStepsOf(trial))]));
+    const curves = new Map(history.data?.curves.map(({ job, points }) => [job, new Map(points.map(({ step, validationLoss }) => [scales.get(job)?.(step) ?? step, validationLoss]))]));
     const x = [...new Set([...curves.values()].flatMap((curve) => [...curve.keys()]))].toSorted((a, b) => a - b);
     const lines = trials
       .filter((trial) => curves.get(trial.id)?.size)
@@ -106,12 +107,11 @@
   </div>
   <Figures {figures} />
   {#if drawn.x.length > 1}
-    {const unit = $derived(trials.map((trial) => runStepUnit({ progress: { ...jobProgressOf(trial), tokens: trial.tokens }, runStep: trial.step, steps: trial.steps })).find(Boolean) ?? '')}
     <Chart
-      title="Validation loss vs. steps{unit}"
+      title="Validation loss vs. steps"
       description={sentence}
       keys={drawn.legend}
-      columns={[{ name: `Step${unit}`, values: drawn.x, format: integer }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
+      columns={[{ name: 'Step', values: drawn.x, format: integer }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
     >
       <Lines x={drawn.x} lines={drawn.lines.toReversed()} height={320} formatX={integer} formatY={short} />
     </Chart>

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { publicStepScale } from './steps.ts';
   import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
   import { bytes, integer } from '../charts/curves.ts';
   import { dateOf } from '../data/text.ts';
@@ -17,7 +18,7 @@
       {#if checkpoint !== null}
         <a class="button primary" href={checkpoint.path} download><Icon name="download" />Download {checkpoint.isFinal ? 'the model' : 'checkpoint'}</a>
         <p class="muted small">
-          Step {integer(checkpoint.runStep)}{checkpoint.atS === null ? '' : `, saved ${dateOf(checkpoint.atS)}`}. A tar archive of {bytes(checkpoint.bytes)} with a folder in the Hugging Face layout.
+          Step {integer(publicStepScale(view)(checkpoint.runStep))}{checkpoint.atS === null ? '' : `, saved ${dateOf(checkpoint.atS)}`}. A tar archive of {bytes(checkpoint.bytes)} with a folder in the Hugging Face layout.
         </p>
       {:else if view.offersCheckpoints}
         <p class="muted">No checkpoint is ready for download right now.</p>

@@ -1,6 +1,6 @@
 <script lang="ts">
+  import { jobProgressOf, jobStepsOf, plannedStepRatio, progressText } from '../../../../src/api-schemas/progress.ts';
   import type { HostedJob } from '../../../../src/api-schemas/community.ts';
-  import { integer } from '../../../../src/util/format.ts';
   import { remove, send } from '../../data/api.ts';
   import { router } from '../../data/router.svelte.ts';
   import ConfirmButton from '../../design/ConfirmButton.svelte';
@@ -18,7 +18,7 @@
 
   async function extend() {
     await send(jobPath(job.id, 'extend'), {
-      steps: (hasEnded && steps) || undefined,
+      steps: hasEnded && steps ? Math.ceil(steps / plannedStepRatio(jobStepsOf(job))) : undefined,
       budget: budget?.toFixed(6),
       deadlineS: days === null ? undefined : Date.now() / 1_000 + 86_400 * days,
     });
@@ -40,7 +40,7 @@
     name={hasStepsLeft ? 'Continue' : 'Train longer'}
     icon="play"
     question="Continue training {job.name}?"
-    consequence="The job returns to the queue, and continues from step {integer(job.step)} of {integer(job.steps)}.{unspent}"
+    consequence="The job returns to the queue, and continues from {progressText(jobProgressOf(job))}.{unspent}"
     act={extend}
     children={limits}
   />

@@ -1,10 +1,12 @@
 <script lang="ts">
+  import { shownStep } from '../../data/shown-step.ts';
   import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
   import { splitSample } from '../../../../src/api-schemas/sample-text.ts';
   import { integer, lossFigure, percent } from '../../../../src/util/format.ts';
 
   /** Held-out scores and a sample text, of the initial and the trained model. */
   const { quality, isFinal, savedStep, isSampleOpen = false }: { quality: RunQuality; isFinal: boolean; savedStep: number | undefined; isSampleOpen?: boolean } = $props();
+  const at = shownStep();
   const sample = $derived(quality.sample && splitSample(quality.sample, quality.sample.prompt));
   const heading = $props.id();
   const decimals = (value: number): string => (value < 100 ? lossFigure(value) : value < 1e7 ? integer(Math.round(value)) : value.toExponential(1));
@@ -22,7 +24,7 @@
 
 <section aria-labelledby={heading}>
   <h2 id={heading}>Before and after</h2>
-  <p class="muted small">On data that the model is not trained on.{#if savedStep !== undefined}{' '}The saved model is that of step {integer(savedStep)}.{/if}</p>
+  <p class="muted small">On data that the model is not trained on.{#if savedStep !== undefined}{' '}The saved model is that of step {integer(at(savedStep))}.{/if}</p>
   <div class="columns">
     <table>
       <thead>

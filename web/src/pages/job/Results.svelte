@@ -1,4 +1,6 @@
 <script lang="ts">
+  import { inMergedSteps } from '../../charts/curves.ts';
+  import { shownStep } from '../../data/shown-step.ts';
   import type { HostedJob } from '../../../../src/api-schemas/community.ts';
   import type { Curve } from '../../../../src/api-schemas/history.ts';
   import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
@@ -13,6 +15,7 @@
 
   /** The results of a started job: its curve, and its scores before and after. */
   const { job }: { job: HostedJob } = $props();
+  const at = shownStep();
   const POINTS = 500;
   const run = new Resource<Run>();
   const quality = new Resource<RunQuality>();
@@ -32,7 +35,7 @@
     if (problem === undefined) loadedEndS = endedAtS;
   });
 
-  const chart = $derived(isRl ? rl.data && rewardChart(rl.data) : curve.data && quality.data && lossChart(curve.data, quality.data.validations));
+  const chart = $derived(isRl ? rl.data && rewardChart(rl.data) : curve.data && quality.data && lossChart(inMergedSteps(curve.data, at), quality.data.validations.map((each) => ({ ...each, step: at(each.step) }))));
 </script>
 
 {#if run.data?.energyBasis !== undefined}<p class="muted small">{run.data.energyBasis}</p>{/if}

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownStep } from '../../data/shown-step.ts';
   import { coverageText, epochsFigure, savedText, workText } from '../../../../src/api-schemas/work-text.ts';
   import type { Work } from '../../../../src/api-schemas/work.ts';
   import { workByMachine } from '../../../../src/report/machine-work.ts';
@@ -7,6 +8,7 @@
 
   /** The merged work in the job's model, by machine. */
   const { work }: { work: Work } = $props();
+  const at = shownStep();
   const heading = $props.id();
   const coverage = $derived(coverageText(work));
   /** With fragments, each island's steps are rounded. */
@@ -16,7 +18,7 @@
 <section aria-labelledby={heading}>
   <h2 id={heading}>Work by machine</h2>
   <p>Trained: {workText(work)}. {#if coverage !== null}Coverage: {coverage}.{/if}</p>
-  {#if work.savedStep !== undefined}<p>The result is {savedText(work)}.</p>{/if}
+  {#if work.savedStep !== undefined}<p>The result is {savedText(work, at)}.</p>{/if}
   <Scroll label="Table of work by machine">
     <table>
       <thead>

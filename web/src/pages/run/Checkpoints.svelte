@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownStep } from '../../data/shown-step.ts';
   import { lossFigure } from '../../../../src/util/format.ts';
   import type { Checkpoint } from '../../../../src/api-schemas/history.ts';
   import { integer } from '../../charts/curves.ts';
@@ -10,14 +11,15 @@
   import Scroll from '../../design/Scroll.svelte';
 
   /** Text samples and downloads for each checkpoint. */
-  const { run, stepUnit, checkpoints, minSamples }: { run: string; stepUnit: string; checkpoints: readonly Checkpoint[]; minSamples: number } = $props();
+  const { run, checkpoints, minSamples }: { run: string; checkpoints: readonly Checkpoint[]; minSamples: number } = $props();
+  const at = shownStep();
   const FORMATS = { hf: ['Hugging Face', 'for transformers, vLLM and PyTorch'], gguf: ['GGUF', 'for llama.cpp and Ollama'] } as const;
   /** Unwraps hard line breaks learned from the training text, and keeps paragraph breaks. */
   const unwrap = (text: string): string => text.replaceAll(/([^\n])\n(?!\n)/g, '$1 ').replaceAll(/ {2,}/g, ' ');
   const canDownload = $derived(saved === undefined && !live.exited);
   const hasLoss = $derived(checkpoints.some(({ validationLoss }) => validationLoss !== null));
   const lossText = ({ runStep, validationLoss, validatedStep = runStep }: Checkpoint): string =>
-    validationLoss === null ? '–' : `${lossFigure(validationLoss)}${validatedStep === runStep ? '' : ` at step ${integer(validatedStep)}`}`;
+    validationLoss === null ? '–' : `${lossFigure(validationLoss)}${validatedStep === runStep ? '' : ` at step ${integer(at(validatedStep))}`}`;
   const samples = $derived(checkpoints.filter(({ sample }) => sample !== null).toReversed());
 </script>
 
@@ -28,7 +30,7 @@
       {#each samples as checkpoint (checkpoint.id)}
         {const { runStep, validationLoss, sample } = $derived(checkpoint)}
         <li>
-          <div class="muted small">Step {integer(runStep)}{stepUnit}{#if validationLoss !== null}<br />Loss {lossText(checkpoint)}{/if}</div>
+          <div class="muted small">Step {integer(at(runStep))}{#if validationLoss !== null}<br />Loss {lossText(checkpoint)}{/if}</div>
           <blockquote><b>{sample!.prompt}</b>{unwrap(sample!.text)}</blockquote>
         </li>
       {/each}
@@ -43,19 +45,19 @@
   {:else}
     <Scroll label="Checkpoints">
       <table>
-        <thead><tr><th scope="col">Step{stepUnit}</th><th scope="col">Saved</th>{#if hasLoss}<th scope="col">Validation loss</th>{/if}{#if canDownload}<th scope="col">Download</th>{/if}</tr></thead>
+        <thead><tr><th scope="col">Step</th><th scope="col">Saved</th>{#if hasLoss}<th scope="col">Validation loss</th>{/if}{#if canDownload}<th scope="col">Download</th>{/if}</tr></thead>
         <tbody>
           {#each checkpoints as checkpoint (checkpoint.id)}
             {const { id, atS, runStep, formats } = $derived(checkpoint)}
             <tr>
-              <td>{integer(runStep)}</td>
+              <td>{integer(at(runStep))}</td>
               <td>{#if atS !== null}<time title={utcOf(atS)}>{dateOf(atS)}</time>{:else}–{/if}</td>
               {#if hasLoss}<td>{lossText(checkpoint)}</td>{/if}
               {#if canDownload}
                 <td>
                   {#each formats as format (format)}
                     <a class="quiet" href={runPath(run, 'checkpoints', id, format)} download title={FORMATS[format][1]}>
-                      <Icon name="download" />{FORMATS[format][0]}<span class="hidden-text">, step {runStep}</span>
+                      <Icon name="download" />{FORMATS[format][0]}<span class="hidden-text">, step {at(runStep)}</span>
                     </a>
                   {:else}
                     <span class="muted small">not stored</span>

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { progressIn, runStepUnit } from '../../../../src/api-schemas/progress.ts';
+  import { plannedStepRatio, progressIn } from '../../../../src/api-schemas/progress.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { integer } from '../../../../src/util/format.ts';
   import { session } from '../../data/session.ts';
@@ -31,9 +31,9 @@
         icon="play"
         question="Train {run.run} longer?"
         consequence="The run continues from step {integer(progressIn(run).steps)}, and replaces its model. Islands that this host started restart by themselves. Others must join, or be rented, again."
-        act={() => command(run.run, { kind: 'resume', steps: steps! }).then(changed)}
+        act={() => command(run.run, { kind: 'resume', steps: Math.ceil(steps! / plannedStepRatio(run)) }).then(changed)}
       >
-        <NumberInput label="More steps{runStepUnit(run)}" min={1} max={1e9} isWhole required bind:value={steps} />
+        <NumberInput label="More steps" min={1} max={1e9} isWhole required bind:value={steps} />
       </ConfirmButton>
     {/if}
     {#if run.may.includes('pause')}

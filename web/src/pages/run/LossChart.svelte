@@ -1,17 +1,18 @@
 <script lang="ts">
   import { lossFigure } from '../../../../src/util/format.ts';
-  import { progressIn, runStepUnit } from '../../../../src/api-schemas/progress.ts';
+  import { progressIn, stepScaleOf } from '../../../../src/api-schemas/progress.ts';
   import type { Curve } from '../../../../src/api-schemas/history.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
-  import { X_AXES, selectXAxis, xAxesOf, canBeAxis, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
+  import { X_AXES, selectXAxis, xAxesOf, canBeAxis, inMergedSteps, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';
   import { router } from '../../data/router.svelte.ts';
   import Choice from '../../design/Choice.svelte';
   import { isOver } from '../../design/states.ts';
 
   /** The loss plotted against steps, tokens, time, energy, emissions or cost. */
-  const { curve, run }: { curve: Curve; run: Run } = $props();
+  const { curve: recorded, run }: { curve: Curve; run: Run } = $props();
+  const curve = $derived(inMergedSteps(recorded, stepScaleOf(run)));
   const { hasPerplexity: text, nextMergeStep } = $derived(run);
 
   const axes = $derived(xAxesOf(curve));
@@ -56,7 +57,7 @@
     // The curve's emissions are location-based, so they would contradict a page whose figure is marginal.
     return X_AXES.filter((one) => known[one] && !(one === 'carbon' && run.emissions?.method === 'marginal')).map((one) => {
       const value = last(axes[one].values(curve), rows[at] ?? -1);
-      return [`${axes[one].name}${one === 'step' ? runStepUnit(run) : ''}`, value === null ? '–' : axes[one].format(value, curve), one] as const;
+      return [axes[one].name, value === null ? '–' : axes[one].format(value, curve), one] as const;
     });
   });
   const description = $derived.by(() => {
@@ -82,7 +83,7 @@
       <Choice
         label="X axis"
         value={against}
-        options={X_AXES.map((value) => ({ value, name: axes[value].name.toLowerCase() + (value === 'step' ? runStepUnit(run) : ''), missing: known[value] ? undefined : axes[value].missing }))}
+        options={X_AXES.map((value) => ({ value, name: axes[value].name.toLowerCase(), missing: known[value] ? undefined : axes[value].missing }))}
         choose={(value) => router.set({ against: value === 'step' ? null : value })}
       />
     </div>
@@ -108,7 +109,7 @@
   {#key against}<Lines {x} {lines} {log} {formatX} {formatY} height={340} group="run" over={(to) => (row = to)} />{/key}
 </Chart>
 {#if known.step !== true && nextMergeStep !== null && !run.isSingleMachine}
-  <p class="muted first">The first merge is at step {nextMergeStep}{runStepUnit(run)}. The merged model's validation loss and the steps axis are available from then on.</p>
+  <p class="muted first">The first merge is at step {stepScaleOf(run)(nextMergeStep)}. The merged model's validation loss and the steps axis are available from then on.</p>
 {/if}
 
 <style>

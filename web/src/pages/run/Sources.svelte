@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownStep } from '../../data/shown-step.ts';
   import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
   import { epochsText } from '../../../../src/api-schemas/source-text.ts';
   import { lossFigure, percent } from '../../../../src/util/format.ts';
@@ -11,6 +12,7 @@
 
   /** The sources of a data mixture: their validation losses, and what each has supplied. */
   const { run, page }: { run: string; page: RunPage } = $props();
+  const at = shownStep();
   // svelte-ignore state_referenced_locally
   const quality = polled<RunQuality>(page, () => runPath(run, 'quality'));
 
@@ -26,8 +28,8 @@
 
   const sources = $derived(quality.data?.sources ?? []);
   const validations = $derived(quality.data?.validations ?? []);
-  const phaseSteps = $derived(quality.data?.phaseSteps ?? []);
-  const x = $derived(validations.map(({ step }) => step));
+  const phaseSteps = $derived((quality.data?.phaseSteps ?? []).map(at));
+  const x = $derived(validations.map(({ step }) => at(step)));
   const curves = $derived(
     sources
       .toSorted((a, b) => b.validationWeight - a.validationWeight)

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { stepScaleOf } from '../../../../src/api-schemas/progress.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { integer } from '../../charts/curves.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
@@ -27,7 +28,7 @@
     <ul>
       {#each suspensions as { island, step, reason } (island)}
         <li>
-          <div><b>{island}</b> was suspended at step {integer(step)}: {reason}.</div>
+          <div><b>{island}</b> was suspended at step {integer(stepScaleOf(run)(step))}: {reason}.</div>
           {#if run.may.includes('admit')}
             <button type="button" class="button" onclick={() => readmit(island)}>Readmit<span class="hidden-text"> {island}</span></button>
           {/if}

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { stepScaleOf } from '../../../../src/api-schemas/progress.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { bytes } from '../../charts/curves.ts';
   import { trafficText } from '../../data/text.ts';
@@ -12,7 +13,7 @@
 <section>
   <h2>Traffic per island</h2>
   {#if sent === 0 || usual === 0}
-    <p class="muted">{run.merges > 0 ? 'Not available here: only the host of the run records traffic.' : run.nextMergeStep === null ? 'No merges took place.' : `No traffic yet: the first merge is at step ${run.nextMergeStep}.`}</p>
+    <p class="muted">{run.merges > 0 ? 'Not available here: only the host of the run records traffic.' : run.nextMergeStep === null ? 'No merges took place.' : `No traffic yet: the first merge is at step ${stepScaleOf(run)(run.nextMergeStep)}.`}</p>
   {:else}
     <p>{trafficText(sent, usual)}</p>
     <dl>

@@ -1,10 +1,12 @@
 <script lang="ts">
+  import { shownStep } from '../../../data/shown-step.ts';
   import { integer } from '../../../charts/curves.ts';
   import Message from '../../../design/Message.svelte';
   import { type Answer, isPending } from './conversation.svelte.ts';
 
   /** One model's answer. `prompt` is the text that it continues, or empty in a chat. */
   const { answer, name, prompt }: { answer: Answer; name: string; prompt: string } = $props();
+  const at = shownStep();
   const status = $derived(
     {
       queued: 'waiting for its turn',
@@ -12,7 +14,7 @@
       generating: 'generating',
       stopped: 'stopped',
       failed: 'failed',
-      done: answer.runStep ? `step ${integer(answer.runStep)}` : '',
+      done: answer.runStep ? `step ${integer(at(answer.runStep))}` : '',
     }[answer.status],
   );
 </script>

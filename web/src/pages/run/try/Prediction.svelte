@@ -1,9 +1,12 @@
 <script lang="ts">
+  import { integer } from '../../../charts/curves.ts';
+  import { shownStep } from '../../../data/shown-step.ts';
   import { asSentence } from '../../../data/text.ts';
   import type { Predicted } from './prediction.svelte.ts';
 
   /** The predicted values, and the most likely classes. */
   const { predicted, hint }: { predicted: Predicted; hint: string } = $props();
+  const at = shownStep();
   const MAX_CLASSES = 5;
   const shown = (value: string | number | null): string =>
     typeof value === 'number' ? value.toLocaleString('en-US', { maximumSignificantDigits: 5 }) : (value ?? '–');
@@ -15,7 +18,7 @@
   {:else if predicted.prediction === undefined}
     <p class="muted">{predicted.isBusy ? 'Running the model…' : hint}</p>
   {:else}
-    {const { values, probabilities, warning } = $derived(predicted.prediction)}
+    {const { runStep, values, probabilities, warning } = $derived(predicted.prediction)}
     <dl>
       {#each values as { target, value } (target)}<dt class="muted small">Predicted {target}</dt><dd>{shown(value)}</dd>{/each}
     </dl>
@@ -26,6 +29,7 @@
         {/each}
       </ol>
     {/if}
+    <p class="muted small">By the model of step {integer(at(runStep))}.</p>
     {#if warning !== null}<p class="muted small">Warning: {asSentence(warning, warning)}</p>{/if}
   {/if}
 </div>

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownStep } from '../../../data/shown-step.ts';
   import { untrack } from 'svelte';
   import type { Inference } from '../../../../../src/api-schemas/inference.ts';
   import { integer } from '../../../charts/curves.ts';
@@ -9,7 +10,8 @@
   import TryText from './TryText.svelte';
 
   /** Runs the model on the visitor's own input, during and after training. */
-  const { run, stepUnit = '', startedAtS, input, trained }: { run: string; stepUnit?: string; startedAtS: number | null; input: NonNullable<Inference['input']>; trained: Inference['trained'] } = $props();
+  const { run, startedAtS, input, trained }: { run: string; startedAtS: number | null; input: NonNullable<Inference['input']>; trained: Inference['trained'] } = $props();
+  const at = shownStep();
   keepFor(untrack(() => `${run} ${startedAtS}`));
   const id = $props.id();
 </script>
@@ -18,7 +20,7 @@
   <header>
     <h2 {id}>Try it</h2>
     <p class="muted small">
-      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(trained.runStep)}{stepUnit}.{:else}The checkpoint of step {integer(trained.runStep)}{stepUnit}. Training has priority, so answers may be slow.{/if}
+      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(at(trained.runStep))}.{:else}The checkpoint of step {integer(at(trained.runStep))}. Training has priority, so answers may be slow.{/if}
     </p>
   </header>
   {#if input.kind === 'table'}

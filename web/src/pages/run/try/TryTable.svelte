@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownStep } from '../../../data/shown-step.ts';
   import type { TablePrediction } from '../../../../../src/api-schemas/inference.ts';
   import { MAX_TABLE_BYTES } from '../../../../../src/api-schemas/table-limits.ts';
   import { count, integer } from '../../../../../src/util/format.ts';
@@ -10,6 +11,7 @@
 
   /** Predicts every row of a spreadsheet: upload, preview and download. */
   const { run, isReady }: { run: string; isReady: boolean } = $props();
+  const at = shownStep();
   const last = kept<{ name?: string; result?: TablePrediction | undefined }>('table', () => ({}));
   let name = $state(last.name ?? '');
   let result = $state.raw(last.result);
@@ -61,10 +63,10 @@
     {:else if error !== undefined}
       <p class="error">{error}</p>
     {:else if result !== undefined}
-      {const { rows, predicted, warned, notices, csv } = $derived(result)}
+      {const { runStep, rows, predicted, warned, notices, csv } = $derived(result)}
       <div class="summary">
         <p>
-          <b>{integer(predicted)} of {count(rows, 'row')} predicted</b> in {name}.
+          <b>{integer(predicted)} of {count(rows, 'row')} predicted</b> in {name}, by the model of step {integer(at(runStep))}.
           {#if warned > 0}{count(warned, 'row')} {warned === 1 ? 'has' : 'have'} a warning.{/if}
         </p>
         <button class="button primary" onclick={() => download(csv)}>Download CSV</button>

@@ -18,6 +18,9 @@ process.env.OMP_WAIT_POLICY ??= 'PASSIVE';
 // No test, and no process that it starts, may suspend the machine or set a wake timer.
 process.env.HELIOTROPE_SLEEP = 'never';
 
+// Most federations of the tests have too few sites for masks. test/e2e/site-consent.test.ts covers the default.
+process.env.HELIOTROPE_ALLOW_UNMASKED = 'true';
+
 // No test may use the AWS credentials of the person who runs it, or ask a cloud's metadata service for any.
 for (const name of Object.keys(process.env)) if (name.startsWith('AWS_')) delete process.env[name];
 Object.assign(process.env, {

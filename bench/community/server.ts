@@ -56,7 +56,7 @@ export class Server {
     if (this.machine.servicePid !== undefined) return;
     const logged = this.machine.log.length;
     this.#isStarting = true;
-    this.machine.start(['community', 'serve', '--announce', SERVER_URL]);
+    this.machine.start(['community', 'serve', '--providers', 'open', '--announce', SERVER_URL]);
     if (!(await waitFor(() => this.machine.log.includes(PRINTED.communityServes.phrase, logged), START_TIMEOUT_MS)))
       throw new Error(`The server did not start:\n${this.machine.log.slice(logged)}`);
     this.#isStarting = false;

@@ -4,6 +4,7 @@ import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
   type ForeignSetting,
+  REFUSED_SETTINGS,
   UNUSED_PATTERN,
   UNUSED_SETTINGS,
 } from '../../src/config/training-arguments.ts';
@@ -23,7 +24,7 @@ function flagsOf(command: Command, [name, ...rest]: readonly string[]): readonly
 
 const rulesOf = (settings: readonly ForeignSetting[], unused: readonly string[] = []): object =>
   Object.fromEntries([
-    ...settings.map(({ name, key, rule }) => [name, { key, ...rule, combined: undefined }]),
+    ...settings.map(({ name, key, note, rule = { why: note } }) => [name, { key, ...rule, combined: undefined }]),
     ...unused.map((name) => [name, { unused: 'silent' }]),
   ]);
 
@@ -49,7 +50,7 @@ export function pythonKeywords(program: Command, runSchema: { readonly propertie
       submit: flagsOf(program, ['runs', 'submit']),
     },
     unused: UNUSED_PATTERN,
-    rules: { ...Object.fromEntries(owners), other: rulesOf(CUSTOMARY_SETTINGS) },
+    rules: { ...Object.fromEntries(owners), other: rulesOf([...CUSTOMARY_SETTINGS, ...REFUSED_SETTINGS]) },
   };
   return `${lines(table, 3)}\n`;
 }

@@ -61,5 +61,7 @@ export const trainingArgumentsPage = (): string =>
     ...Object.entries(FOREIGN_SETTINGS).flatMap(([owner, settings]) => [`## ${owner}`, settingsTable(settings)]),
     '## Other common names',
     settingsTable(CUSTOMARY_SETTINGS),
-    wrap('Most other settings of logging, saving, data loaders and speed, such as `torch_compile`, have no effect.'),
+    wrap(
+      'Most other settings of logging, saving, data loaders and speed, such as `torch_compile`, have no effect. All remaining fields and classes are refused by name.',
+    ),
   ]);

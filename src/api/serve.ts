@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { isMapping } from '../config/defaults/table-defaults.ts';
-import { awaitsData, isDefault, writtenOf } from '../config/draft.ts';
+import { awaitsData, isDefault, startsWithFirstIsland, writtenOf } from '../config/draft.ts';
 import { keyLabel } from '../config/key-names.ts';
 import { SETTINGS } from '../config/resolve.ts';
 import { type LoadedRun, loadRun, type RunFileSource, readRunFile } from '../config/run-file.ts';
@@ -37,10 +37,15 @@ export const serveRun = (
     ...hostOptions(options, listenAddressOf(source, options), context),
     ...hooks,
     source,
-    islands: options.islands,
+    islands: options.islands ?? defaultIslandsOf(source, options),
     mergeWorkers: options.mergeWorkers,
     lingerS: options.linger,
   });
+
+function defaultIslandsOf(source: RunOrigin, { localIslands }: ServeOptions): number | undefined {
+  if (source.kind !== 'file' || localIslands === true) return undefined;
+  return startsWithFirstIsland(loadRun(source.loaded ?? source.file).job) ? 1 : undefined;
+}
 
 export const listenAddressOf = (source: RunOrigin, options: ServeOptions): ReturnType<typeof listenAddress> =>
   listenAddress(options, source.kind === 'resume' ? lastServed(source.folder) : undefined);
@@ -85,7 +90,7 @@ function warnOfChanges(
   // reason alone.
   const { job } = run.job.draft ? loadRun(run, before.islands) : run;
   const { epochs } = job.stop;
-  const { islands } = countsIslands && !(awaitsData(job) && isDefault(run.job, 'islands')) ? run.job : before;
+  const { islands } = countsIslands && !isDefault(run.job, 'islands') ? run.job : before;
   // Defaults that follow from the data were settled when the run began, so they are not compared.
   const written = writtenOf(job);
   const { dataAssignment, warmStart } = before.outer;

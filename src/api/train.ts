@@ -5,7 +5,7 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { countsOf } from '../config/checks/memory-checks.ts';
 import { isClassifierRun } from '../config/classifier-job.ts';
-import { usesIslandPerDevice } from '../config/draft.ts';
+import { startsWithFirstIsland, usesIslandPerDevice } from '../config/draft.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
 import { type LoadedRun, loadRun, type ReadRun, type RunFileSource, storedJobOf } from '../config/run-file.ts';
 import { countLocalDevices } from '../engine-choice/local-devices.ts';
@@ -32,6 +32,8 @@ export interface LocalTraining extends EngineOptions {
   readonly islands?: number;
   readonly resume?: string;
   readonly dryRun?: boolean;
+  /** The address options of `serve`. With them, other machines may join the run. */
+  readonly addressArguments?: readonly string[] | undefined;
   /** A file of simulated homes, and the speed-up of their clock. */
   readonly homes?: string;
   readonly speed?: string;
@@ -114,7 +116,8 @@ export async function localIslandsOf(
   environment: NodeJS.ProcessEnv,
 ): Promise<number | undefined> {
   if (options.islands !== undefined || options.resume !== undefined) return options.islands;
-  if (!usesIslandPerDevice(job)) return undefined;
+  const isOpen = options.addressArguments !== undefined && startsWithFirstIsland(job);
+  if (!isOpen && !usesIslandPerDevice(job)) return undefined;
   return options.torch || countLocalDevices(options, environment);
 }
 
@@ -220,8 +223,9 @@ export async function trainRun(
       ...(islands === undefined ? [] : ['--islands', String(islands)]),
       '--runs',
       runs,
-      '--local-islands',
+      ...(options.addressArguments === undefined ? ['--local-islands'] : []),
     ],
+    addressArguments: options.addressArguments,
     signal,
     onServing: (line) => {
       homes?.begins(line.folder);

@@ -26,14 +26,14 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'This machine:': 'islands device engine yes torch',
     'Simulated homes:': 'homes speed',
     'Renting islands:': `on budget max-price max-carbon keep-open market ${REQUIREMENTS}`,
-    'Hosting for rented islands:': `host port ${ADDRESS}`,
+    'Letting other machines join:': `host port share-model ${ADDRESS}`,
   },
   chat: {
     [EVERYDAY]: 'system tokens temperature top-k top-p seed',
     'For OpenAI clients:': 'serve host port api-key',
   },
   serve: {
-    [EVERYDAY]: 'host port islands resume continue verbose',
+    [EVERYDAY]: 'host port islands share-model resume continue verbose',
     'The run, as for `train`:': RUN_FLAGS,
     'Network and TLS:': `${ADDRESS} no-lan max-up`,
     'Timeouts:': 'idle-timeout heartbeat-timeout linger',
@@ -44,7 +44,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   join: {
     [EVERYDAY]: 'name device threads site yes',
     'Public page:': 'public-name public-region',
-    'Private data:': 'data contract epsilon no-fetch no-compare',
+    'Private data:': 'data allow-unmasked contract epsilon no-fetch no-compare',
     'Training:': 'engine priority role no-evaluate',
     'Storage:': 'state data-cache',
     'Network:': 'at reconnect-timeout max-up max-down streams bind-address listen no-listen',
@@ -74,7 +74,8 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   'runs submit': SUBMISSION,
   'run submit': SUBMISSION,
   'community serve': {
-    [EVERYDAY]: 'host port providers free operator max-jobs grid-sources data-root require-step-checks',
+    [EVERYDAY]:
+      'host port providers free operator max-jobs grid-sources data-root require-step-checks no-require-step-checks',
     'Network and TLS:': ADDRESS,
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',

@@ -2,7 +2,14 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { inputColumnsOf, openUnknownTable, TABLE_FILE, targetColumnOf } from '../data/labeled/columns.ts';
+import {
+  inputColumnsOf,
+  openUnknownTable,
+  TABLE_FILE,
+  targetColumnOf,
+  usualTargetOf,
+} from '../data/labeled/columns.ts';
+import { refuseOtherTasks } from '../data/labeled/other-tasks.ts';
 import { fieldsNamed, isClassification } from '../data/text/field-names.ts';
 import { layoutOfColumns } from '../data/text/record-columns.ts';
 import { namedData } from '../data-loading/data-access.ts';
@@ -78,6 +85,7 @@ export async function withLabeledData(job: Job, folder: string, input: Classifie
   const files = trustedFiles(job, folder);
   const named = 'table' in data ? data : undefined;
   const [part] = await openUnknownTable(files, named?.target ?? []);
+  refuseOtherTasks(part!, named?.target ?? usualTargetOf(part!));
   const target = named?.target ?? [targetColumnOf(part!, input)];
   const inputs =
     input === 'text'

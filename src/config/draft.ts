@@ -2,9 +2,11 @@
  * The readers of the model and the data need a job before its settings can be resolved. They get a draft: a job with
  * the settings of a typical run, which carries the keys that its author wrote.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { isMixture } from '../protocol/run-file/mixture.ts';
 import type { Job, RunFile } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import type { Facts } from './defaults/facts.ts';
 import { isFineTune } from './defaults/fine-tune-defaults.ts';
 import { isMapping, type Mapping } from './defaults/table-defaults.ts';
@@ -49,11 +51,17 @@ export const isDefault = (job: Job, key: string): boolean =>
  * Whether a run on this machine starts one island per device. It does not if the run file sets `islands`, or describes
  * a federation or a way of merging that only makes sense with several islands.
  */
-export function usesIslandPerDevice(job: Job): boolean {
+export const usesIslandPerDevice = (job: Job): boolean => isFineTune(job) && leavesIslandsOpen(job);
+
+/** A hosted run of this kind is planned for one island, whose steps all machines share, and starts with the first. */
+export const startsWithFirstIsland = (job: Job): boolean =>
+  runKindOf(job).name === 'built-in' && leavesIslandsOpen(job);
+
+function leavesIslandsOpen(job: Job): boolean {
   const { strategy, quorum, averaging, topology, sampling, secureAggregation, differentialPrivacy } = job.outer;
   const isPlain = strategy === 'auto' && quorum === 'all' && averaging === 'mean' && topology === 'star';
   const isFederated = job.data.private || (sampling ?? secureAggregation ?? differentialPrivacy) !== undefined;
-  return isFineTune(job) && isDefault(job, 'islands') && isPlain && !isFederated;
+  return isDefault(job, 'islands') && isPlain && !isFederated;
 }
 
 /**

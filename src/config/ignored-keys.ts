@@ -141,7 +141,7 @@ const BY_KIND: Rules = [
   },
   {
     names: ['publish'],
-    when: ({ publish }) => (publish?.page ?? publish?.hub) === undefined,
+    when: ({ publish }) => (publish?.page ?? publish?.hub ?? publish?.toIslands) === undefined,
     why: 'without publish.page or publish.hub',
     or: 'write `publish: { page: {} }` for a public page',
   },

@@ -4,7 +4,9 @@
  * unit or meaning. The commands translate them (src/cli/common/foreign-settings.ts), and so do the Python functions, by
  * a copy that `npm run generate` writes.
  */
+
 import { foldKey } from '../formats/unknown-key.ts';
+import { UNSUPPORTED_SETTINGS } from './unsupported-settings.ts';
 
 type KeysByValue = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
 
@@ -49,6 +51,8 @@ const EPOCHS = { ...SAME, implies: { 'stop.steps': null, 'stop.totalSteps': null
 const COMBINED = { combined: 'Yes' };
 const FLAG = { combined: 'Only as a flag' };
 const ADAMW = { 'inner.optimizer': 'adamw' };
+/** A norm that no gradient reaches. */
+const NO_CLIPPING = { 'inner.clipNorm': 1e30 };
 const CONSTANT = { 'inner.schedule': 'constant' };
 const DECAYS = { 'inner.minLrRatio': 0, 'inner.zeroBased': true };
 const flagFor = (key: string, value: unknown): Rule => ({ values: { true: { [key]: value }, false: {} } });
@@ -141,7 +145,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     { name: 'adam_beta1', key: 'inner.betas', note: 'It is the first value.', rule: COMBINED },
     { name: 'adam_beta2', key: 'inner.betas', note: 'It is the second value.', rule: COMBINED },
     { name: 'adam_epsilon', key: 'inner.epsilon', rule: SAME_IF_SET },
-    { name: 'max_grad_norm', key: 'inner.clipNorm', rule: SAME },
+    { name: 'max_grad_norm', key: 'inner.clipNorm', rule: { ...SAME, values: { 0: NO_CLIPPING, '0.0': NO_CLIPPING } } },
     { name: 'label_smoothing_factor', key: 'inner.labelSmoothing', rule: SAME_IF_SET },
     {
       name: 'bf16',
@@ -239,6 +243,22 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       note: 'The best model has the lowest validation loss.',
       rule: only('The best model has the lowest loss.', 'greater_is_better=False', 'false'),
     },
+    {
+      name: 'train_sampling_strategy',
+      note: 'Records are shuffled, and are not padded.',
+      rule: only(
+        'A sequential order is not supported.',
+        "train_sampling_strategy='random'",
+        'random',
+        'group_by_length',
+        'batch_rebalance',
+      ),
+    },
+    {
+      name: 'average_tokens_across_devices',
+      note: "An island's devices average over all their tokens.",
+      rule: only('A mean per device is not supported.', 'average_tokens_across_devices=True', 'true'),
+    },
     { name: 'use_cpu', note: 'Use `--device cpu`.', rule: COMBINED },
     {
       name: 'fsdp',
@@ -259,6 +279,19 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
           'false',
         ),
       ),
+    },
+    {
+      name: 'loss_type',
+      note: "The loss is cross-entropy, or DPO's sigmoid loss.",
+      rule: {
+        ...only('Other losses are not supported.', "loss_type='nll'", 'nll', 'chunked_nll', 'sigmoid', '["sigmoid"]'),
+        filled: ['nll', ['sigmoid']],
+      },
+    },
+    {
+      name: 'truncation_mode',
+      note: 'A record that is too long keeps its start.',
+      rule: only('Keeping the end is not supported.', "truncation_mode='keep_start'", 'keep_start'),
     },
     { name: 'dataset_text_field', key: 'data.field', rule: SAME_IF_SET },
     { name: 'chat_template_path', key: 'tokenizer.chatTemplate', rule: SAME },
@@ -295,6 +328,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
   ],
   'trl.ModelConfig': [
     { name: 'model_name_or_path', key: 'model.base', rule: SAME },
+    {
+      name: 'model_revision',
+      note: "Append the revision to the model's name: OWNER/NAME@REVISION.",
+      rule: { values: { main: {} }, why: "Append the revision to the model's name: OWNER/NAME@REVISION." },
+    },
     { name: 'use_peft', key: 'model.lora', rule: { values: { true: {}, false: { 'model.lora': null } } } },
     { name: 'lora_r', key: 'model.lora.rank', rule: SAME },
     { name: 'lora_target_modules', key: 'model.lora.targets', rule: SAME },
@@ -335,6 +373,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       },
     },
     { name: 'use_dora', note: OWN_LOOP, rule: only(NEEDS_LOOP, 'use_dora=False', 'false') },
+    {
+      name: 'init_lora_weights',
+      note: "Adapters have PEFT's default initialization.",
+      rule: only('Other initializations are not supported.', 'init_lora_weights=True', 'true'),
+    },
     { name: 'bias', note: 'Biases stay frozen.', rule: only('Biases stay frozen.', "bias='none'", 'none') },
     { name: 'trainable_token_indices', key: 'model.lora.trainableTokens', rule: SAME },
     {
@@ -373,7 +416,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     note: 'Write a Hub data set as hf://datasets/OWNER/NAME.',
     rule: { ...FLAG, why: 'A Hub data set is named by its address.', instead: "data='hf://datasets/OWNER/NAME'" },
   },
-  ...['dataset_config', 'dataset_train_split'].map((name) => ({
+  ...['dataset_config', 'dataset_train_split', 'dataset_test_split'].map((name) => ({
     name,
     note: 'The commands add it to the address of dataset_name.',
     rule: {
@@ -421,7 +464,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     key: 'model.quantization',
     rule: {
       combined: '`BitsAndBytesConfig`, in Python',
-      why: 'It is not from bitsandbytes.',
+      why: 'Classes other than BitsAndBytesConfig are not supported.',
       instead: 'load_in_4bit=True',
     },
   },
@@ -436,6 +479,13 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
     rule: { combined: 'Only in Python', why: 'It is not a list.', instead: 'callbacks=[]' },
   },
   { name: 'data_collator', note: OWN_LOOP, rule: { why: NEEDS_LOOP } },
+  { name: 'text_column', key: 'data.text', note: "It names a classifier's input." },
+  { name: 'label_column', key: 'data.target', note: "It names a classifier's label." },
+  { name: 'early_stopping_patience', key: 'stop.patience', rule: SAME },
+  { name: 'reward_funcs', key: 'rl.reward', note: 'A reward is built in, or is a program (docs/guides/rl.md).' },
+  { name: 'num_clients', key: 'islands', rule: SAME },
+  { name: 'num_rounds', key: 'stop.steps', note: 'Multiply the rounds by outer.innerSteps.' },
+  { name: 'full_finetuning', key: 'model.lora', rule: only('use_peft chooses it.', 'use_peft=False', 'false') },
   { name: 'num_hidden_layers', key: 'model.layers', rule: SAME },
   { name: 'num_attention_heads', key: 'model.heads', rule: SAME },
   { name: 'num_key_value_heads', key: 'model.keyValueHeads', rule: SAME },
@@ -469,6 +519,8 @@ export const UNUSED_PATTERN = [
   'skip_memory_metrics|full_determinism|group_by_length|length_column_name|activation_offloading|label_names',
   'lora_task_type|use_bnb_nested_quant|device_map',
 ].join('|');
+
+export const REFUSED_SETTINGS: readonly ForeignSetting[] = UNSUPPORTED_SETTINGS.map((name) => ({ name }));
 
 const ALL_SETTINGS = [...Object.values(FOREIGN_SETTINGS).flat(), ...CUSTOMARY_SETTINGS];
 const MAX_EXPLAINED = 5;

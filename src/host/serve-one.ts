@@ -184,7 +184,10 @@ async function serveResult(
   const run = runArgument(folder);
   const untilMs = performance.now() + 1000 * lingerS;
   const missing = await host.results.waitFor(path.basename(folder), sites, FETCH_IDLE_MS, signal);
-  if (missing.length < sites.length) say(`${count(sites.length - missing.length, 'site')} downloaded the result`);
+  if (missing.length < sites.length)
+    say(
+      `${count(sites.length - missing.length, storedJobOf(folder).data.private ? 'site' : 'island')} downloaded the result`,
+    );
   if (missing.length > 0)
     say(
       `the result did not reach ${abbreviatedList(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,

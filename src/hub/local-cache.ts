@@ -33,15 +33,27 @@ export interface HubToken {
   readonly value: string;
   /** Whether `hf auth login` stored the token; otherwise it comes from an environment variable. */
   readonly isStored: boolean;
+  /** Set for a browser login. */
+  readonly expiresAtS?: number;
 }
 
+/** Follows `get_token` of huggingface_hub, which alone renews a login. */
 export function tokenOf(environment: NodeJS.ProcessEnv): HubToken | undefined {
+  const profile = environment.HF_PROFILE;
   const given = (environment.HF_TOKEN || environment.HUGGING_FACE_HUB_TOKEN)?.trim();
-  if (given) return { value: given, isStored: false };
+  if (given && !profile) return { value: given, isStored: false };
   if (isTrue(environment.HF_HUB_DISABLE_IMPLICIT_TOKEN)) return undefined;
   const file = expanded(environment.HF_TOKEN_PATH || path.join(homeOf(environment), 'token'));
-  const stored = orUndefined(() => readFileSync(file, 'utf8').trim());
-  return stored ? { value: stored, isStored: true } : undefined;
+  const read = (name: string): string => orUndefined(() => readFileSync(name, 'utf8').trim()) ?? '';
+  // An INI file with one section per login.
+  const logins = read(path.join(path.dirname(file), 'stored_tokens')).split(/^(?=\[)/m);
+  const field = (login: string | undefined, name: string) => login?.match(`\n${name} *= *(\\S+)`)?.[1];
+  const ofProfile = logins.find((each) => each.startsWith(`[oauth-${profile}]`));
+  const value = profile ? field(ofProfile, 'hf_token') : read(file);
+  if (!value) return undefined;
+  const login = logins.find((each) => field(each, 'hf_token') === value);
+  const expiresAtS = Number(field(login, 'expires_at'));
+  return { value, isStored: true, ...(expiresAtS > 0 && { expiresAtS }) };
 }
 
 /** One model's part of the cache: `models--OWNER--NAME/{refs,snapshots}`. */

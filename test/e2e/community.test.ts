@@ -24,10 +24,14 @@ async function serve(
   env: NodeJS.ProcessEnv = {},
 ) {
   const runs = path.join(folder, name);
-  const server = start(['community', 'serve', '--runs', runs, '--port', String(port), ...options], folder, {
-    ...env,
-    HELIOTROPE_HOME: path.join(folder, `${name}-home`),
-  });
+  const server = start(
+    ['community', 'serve', '--providers', 'open', '--runs', runs, '--port', String(port), ...options],
+    folder,
+    {
+      ...env,
+      HELIOTROPE_HOME: path.join(folder, `${name}-home`),
+    },
+  );
   const kill = (): Promise<unknown> => {
     server.child.kill('SIGKILL');
     return server.done;

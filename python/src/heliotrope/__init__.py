@@ -18,17 +18,18 @@ from heliotrope.version import VERSION as __version__  # noqa: N811
 if TYPE_CHECKING:
     from heliotrope.program.hosting import Host, serve
     from heliotrope.program.jobs import Job, submit
-    from heliotrope.program.result import Result
+    from heliotrope.program.result import Result, load
     from heliotrope.program.training import train
     from heliotrope.torch.island import Island, join
 
-__all__ = ["HelioError", "Host", "Island", "Job", "Result", "__version__", "join", "serve", "submit", "train"]
+__all__ = ["HelioError", "Host", "Island", "Job", "Result", "__version__"]
+__all__ += ["join", "load", "serve", "submit", "train"]
 
 _MODULE_OF = {
     **dict.fromkeys(("Island", "join"), "torch.island"),
     **dict.fromkeys(("Host", "serve"), "program.hosting"),
     **dict.fromkeys(("Job", "submit"), "program.jobs"),
-    "Result": "program.result",
+    **dict.fromkeys(("Result", "load"), "program.result"),
     "train": "program.training",
 }
 

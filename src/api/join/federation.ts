@@ -103,7 +103,7 @@ export function openFederation(options: FederationOptions): Federation {
     saved.result = await saveResult({ ...from, out, signal, onRequest }, log);
   };
   const island: Federation['island'] = {
-    fetchResult: isOwn && options.fetchesResult ? download : undefined,
+    fetchResult: options.fetchesResult ? download : undefined,
     onOwnModel(folder) {
       saved.ownModel = folder;
     },

@@ -92,7 +92,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
         .choices(['learner', 'rollout'])
         .env('HELIOTROPE_ROLE'),
     )
-    .option('--no-fetch', 'do not download the trained model when a run on private data finishes')
+    .option('--no-fetch', 'do not download the trained model if the host offers it')
     .option('--no-compare', 'do not compare that model with one trained on the --data files alone')
     .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--service').hideHelp())

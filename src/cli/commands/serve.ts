@@ -50,6 +50,7 @@ import {
   hasRunFlags,
   NAME_OPTION,
   type RunFlags,
+  SHARE_OPTION,
   settingsOnResume,
   splitArguments,
   withRunAsModel,
@@ -77,6 +78,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
   );
   withAddress(withRunFlags(serving, config), 7_420)
     .option(...NAME_OPTION)
+    .option(...SHARE_OPTION)
     .option(...ISLANDS_OPTION)
     .option(...VERBOSE_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
@@ -428,6 +430,8 @@ function show(
           : count(line.islands, 'island');
     display.say(`folder ${path.relative('', line.folder) || '.'}; waiting for ${awaited}. To join:`);
     display.say(joinCommand(isExternal, line.invitation));
+    if (line.kind === 'serving' && !isExternal && !line.isPrivate)
+      display.say('this host does not train: to let it, run that command here too, or use `heliotrope train --host`');
     if (isLoopback(options.host) && options.announce === undefined)
       display.say('only this machine can use this link: to invite others, serve the run with --host 0.0.0.0');
     if (line.dashboard !== null) display.say(`to see it in a browser: ${line.dashboard}`);

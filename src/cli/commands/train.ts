@@ -21,6 +21,7 @@ import { HelioError } from '../../util/errors.ts';
 import { duration, integer } from '../../util/format.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { runArgument } from '../../util/run-argument.ts';
+import { addressArgumentsOf } from '../common/address-arguments.ts';
 import {
   deviceOption,
   engineOption,
@@ -53,6 +54,7 @@ import {
   hasRunFlags,
   NAME_OPTION,
   type RunFlags,
+  SHARE_OPTION,
   settingsOnResume,
   splitArguments,
   withRunAsModel,
@@ -89,6 +91,7 @@ export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'i
 const EXAMPLES = `  heliotrope train --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl
   heliotrope train run.yaml --lr 2e-4 --epochs 1 --set model.lora.rank=16
   heliotrope train examples/minimal.yaml --islands 2 --dry-run
+  heliotrope train run.yaml --host 0.0.0.0 --share-model   # friends join with the printed command
   heliotrope train --resume my-run
   heliotrope train run.yaml --on market --budget 20 --max-carbon 50
 
@@ -102,6 +105,7 @@ Or, to fine-tune a model with LoRA:
 export function registerTrain({ command, finish, context }: Registrar): void {
   const training = withRunFlags(command('train', 'fine-tune a model on your data, or train from a run file', EXAMPLES))
     .option(...NAME_OPTION)
+    .option(...SHARE_OPTION)
     .option(...VERBOSE_OPTION)
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
@@ -160,7 +164,7 @@ export async function train(
     );
   checkLocalTraining(runFile, options);
   if (options.dryRun === true) return dryRun(runFile, options, context);
-  return trainHere(file, runFile, given, options, context);
+  return trainHere(file, runFile, given, { ...options, addressArguments: addressArgumentsOf(options) }, context);
 }
 
 /** The run file with the flags applied. Undefined for a run to resume. */
@@ -234,7 +238,12 @@ export async function trainLocally(
 ): Promise<LocalRun> {
   const homes = options.homes === undefined ? undefined : await livingHomes(options, context);
   const { environment } = context;
-  const display = new TrainingDisplay(process.stderr, { environment, verbose: options.verbose, panel: homes?.view });
+  const display = new TrainingDisplay(process.stderr, {
+    environment,
+    verbose: options.verbose,
+    panel: homes?.view,
+    admitsOthers: options.addressArguments !== undefined,
+  });
   const stopping = (): void => display.say('stopping; the finished steps are kept (Ctrl-C again: exit immediately)');
   const emit = (event: TrainEvent): void => {
     display.emit(event);

@@ -6,6 +6,7 @@ import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
   type ForeignSetting,
+  REFUSED_SETTINGS,
   UNUSED_PATTERN,
   UNUSED_SETTINGS,
 } from '../../config/training-arguments.ts';
@@ -39,7 +40,11 @@ export interface Translation {
 }
 
 const { 'trl.GRPOConfig': GRPO = [], ...OTHERS } = FOREIGN_SETTINGS;
-const SUPERVISED: readonly ForeignSetting[] = [...Object.values(OTHERS).flat(), ...CUSTOMARY_SETTINGS];
+const SUPERVISED: readonly ForeignSetting[] = [
+  ...Object.values(OTHERS).flat(),
+  ...CUSTOMARY_SETTINGS,
+  ...REFUSED_SETTINGS,
+];
 const UNUSED_NAMES = [UNUSED_PATTERN, ...Object.values(UNUSED_SETTINGS).flat()].join('|');
 const matches = (pattern: string, text: string): boolean => new RegExp(`^(?:${pattern})$`).test(text);
 
@@ -92,6 +97,12 @@ class Translator {
     // As in transformers.
     if (this.#given.has('max_steps')) this.#take('num_train_epochs');
     if (this.#given.get('warmup_steps')?.value === 0 && this.#given.has('warmup_ratio')) this.#take('warmup_steps');
+    const schedule = this.#given.get('lr_scheduler_type');
+    // In transformers, only constant_with_warmup is constant and warms up.
+    if (schedule?.value === 'constant') {
+      this.#take('warmup_ratio');
+      this.#given.set('warmup_steps', { ...schedule, name: 'warmup_steps', value: 0, isDefault: true });
+    }
     const usesPeft = this.#take('use_peft');
     this.#takeByTable();
     this.#takeAdapter(usesPeft);
@@ -169,6 +180,11 @@ class Translator {
         this.#refuse(each, 'It needs a Hub data set: --dataset_name OWNER/NAME.');
     const address = `hf://datasets/${text}${query.size > 0 ? `?${query}` : ''}`;
     if (name !== undefined) this.#set(name, 'data.paths', isHub ? address : name.value);
+    const heldOut = this.#take('dataset_test_split');
+    if (heldOut === undefined) return;
+    query.set('split', String(heldOut.value));
+    if (isHub) this.#set(heldOut, 'data.validation', `hf://datasets/${text}?${query}`);
+    else this.#refuse(heldOut, 'It needs a Hub data set. For a file, use --set data.validation=FILE.');
   }
 
   #takeOutputs(): void {
@@ -236,5 +252,5 @@ function listOf(value: unknown): unknown {
 function refusalOf({ key, note, rule: { why, instead = '' } = {} }: ForeignSetting): string {
   const [, name, value] = /^(\w+)='?([\w.]+)'?$/.exec(instead) ?? [];
   if (name !== undefined) return `${why} Use --${name} ${value}.`;
-  return `${note ?? why ?? 'It has no equivalent.'} ${key === undefined ? 'Remove it.' : `Use --set ${key}=VALUE.`}`;
+  return `${note ?? why ?? 'It is not supported.'} ${key === undefined ? 'Remove it.' : `Use --set ${key}=VALUE.`}`;
 }

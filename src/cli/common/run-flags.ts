@@ -27,6 +27,7 @@ export interface RunFlags {
   readonly steps?: string;
   readonly batchSize?: string;
   readonly set?: readonly string[];
+  readonly shareModel?: boolean;
   /** The keys for the flags of transformers and TRL. */
   readonly translated?: readonly Override[];
   readonly settings?: string | undefined;
@@ -61,6 +62,10 @@ export function withRunFlags(command: Command, config = new Option('--config <fi
     .addOption(settingsOption());
 }
 
+export const SHARE_OPTION = [
+  '--share-model',
+  'let the islands download the trained model (publish.toIslands)',
+] as const;
 export const NAME_OPTION = ['--name <name>', "name of the run; default: the run file's, or the data's"] as const;
 
 /** Lets `--model` name a run, as `chat` does. A path or a Hub model of that name comes first. */
@@ -115,8 +120,10 @@ export const hasRunFlags = ({
   translated,
   settings,
   runName,
+  shareModel,
 }: RunFlags): boolean =>
-  (model ?? data ?? lr ?? epochs ?? steps ?? batchSize ?? set ?? translated ?? settings ?? runName) !== undefined;
+  (model ?? data ?? lr ?? epochs ?? steps ?? batchSize ?? set ?? translated ?? settings ?? runName ?? shareModel) !==
+  undefined;
 
 /**
  * @param command the words after `heliotrope`, for suggestions
@@ -224,7 +231,7 @@ function assignmentOf(text: string): Override {
 
 /** The keys that the named flags set. They depend on how the run file writes `model` and `data`. */
 function overridesOf(
-  { model, data, lr, epochs, steps, batchSize, runName }: RunFlags,
+  { model, data, lr, epochs, steps, batchSize, runName, shareModel }: RunFlags,
   written: Readonly<Record<string, unknown>>,
   assignments: readonly Override[],
 ): readonly Override[] {
@@ -274,6 +281,7 @@ function overridesOf(
       key: 'batchSize',
       value: parseValue(batchSize, '--batch-size'),
     });
+  if (shareModel === true) overrides.push({ flag: '--share-model', key: 'publish.toIslands', value: true });
   if (runName !== undefined) overrides.push({ flag: `--name ${runName}`, key: 'name', value: runName });
   return overrides;
 }

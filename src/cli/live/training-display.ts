@@ -6,6 +6,8 @@ import { type Detail, ProgressDisplay, type ProgressPanel, UNKNOWN_RUN_LENGTH } 
 export interface TrainingDisplayOptions {
   readonly environment: NodeJS.ProcessEnv;
   readonly verbose?: boolean | undefined;
+  /** Other machines may join. */
+  readonly admitsOthers?: boolean | undefined;
   readonly panel?: ProgressPanel | undefined;
 }
 
@@ -22,14 +24,15 @@ export class TrainingDisplay {
   emit(event: TrainEvent): void {
     if (event.kind === 'record') return this.#display.take(event.record);
     if (event.kind === 'notice') return this.say(event.sentence);
-    const { verbose, panel } = this.#options;
+    const { verbose, panel, admitsOthers } = this.#options;
     const isAlone = event.islands === 1 && panel === undefined;
-    const detail: Detail = verbose === true ? 'all' : isAlone ? 'one-machine' : 'progress';
+    const detail: Detail = verbose === true || admitsOthers === true ? 'all' : isAlone ? 'one-machine' : 'progress';
     this.#display.begin(event, detail);
     const islands = detail === 'one-machine' ? '' : `${count(event.islands, 'island')}, `;
     if (event.keptAs !== null) this.say(`the earlier run is kept in ${path.relative('', event.keptAs)}`);
     this.say(`${islands}${compact(event.parameters)} parameters, folder ${path.relative('', event.folder) || '.'}`);
     if (event.dashboard !== null) this.say(`to watch it in a browser: ${event.dashboard}`);
+    if (admitsOthers === true) this.say(`to join from another machine: heliotrope join '${event.invitation}'`);
     for (const notice of event.notices) this.say(notice);
   }
 

@@ -2,6 +2,7 @@ import { revokedInvitation } from '../../protocol/invitation.ts';
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { offersResult } from '../../protocol/run-file/publish.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { explainedStatus } from '../../protocol/status.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
@@ -270,9 +271,7 @@ export class Handshake {
     requireSplitRule(this.#options, hello.capabilities);
     requireTextReader(this.#options, hello.capabilities);
     const heartbeatTimeoutMs = heartbeatTimeoutOf(hello.host, settings.leaseMs);
-    // Federation sites download the final model, unless the model is personalized.
-    const offersResult = job.data.private && job.model.personal === undefined;
-    const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult);
+    const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult(job));
     peer.stage = 'admitted';
     peer.name = hello.island;
     peer.key = hello.key;

@@ -28,6 +28,25 @@ export class PostgresSession {
 
   /** `name` is the `application_name`, unique to this process. `onLost` is called once if the connection breaks. */
   static async open(url: string, name: string, connectMs: number, onLost: () => void): Promise<PostgresSession> {
+    // As in psql, `prefer` is the default: TLS if the server offers it. The driver has no such fallback.
+    const mode =
+      /[?&]sslmode=([\w-]+)/.exec(url)?.[1] ??
+      process.env.PGSSLMODE ??
+      (/[?&]ssl\w*=/.test(url) ? undefined : 'prefer');
+    const connect = (sslmode: string | undefined): Promise<PostgresSession> => {
+      const options =
+        sslmode === undefined
+          ? ''
+          : `${url.includes('?') ? '&' : '?'}sslmode=${sslmode}${sslmode === 'no-verify' ? '' : '&uselibpqcompat=true'}`;
+      return PostgresSession.#connect(url + options, name, connectMs, onLost);
+    };
+    if (mode !== 'prefer' && mode !== 'allow') return connect(mode);
+    return connect('prefer').catch((error: unknown) =>
+      /does not support SSL|pg_hba\.conf/.test(String(error)) ? connect('disable') : Promise.reject(error),
+    );
+  }
+
+  static async #connect(url: string, name: string, connectMs: number, onLost: () => void): Promise<PostgresSession> {
     const client = new (driver().Client)({
       connectionString: url,
       keepAlive: true,

@@ -260,7 +260,9 @@ export function explainDatabase(error: unknown, place: string): HelioError {
   return new HelioError(
     'HELIO-3006',
     `The database ${place} cannot be used: ${messageOf(error)}.`,
-    'Check its address, name and password, and that it is running. Committed data is safe.',
+    /certificate|encryption|SSL/.test(messageOf(error))
+      ? "Name the server's certificate authority in the URL: ?sslmode=verify-full&sslrootcert=FILE."
+      : 'Check its address, name and password, and that it is running. Committed data is safe.',
     { cause: error },
   );
 }

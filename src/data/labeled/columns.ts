@@ -78,9 +78,12 @@ function textColumns(part: TablePart, header: readonly string[]): string[] {
 const imageColumns = (part: TablePart, header: readonly string[]): string[] =>
   header.filter((name) => sampleOf(part, name).some((cell) => IMAGE_EXTENSION.test(cell.trim()))).slice(0, 1);
 
+/** The column that is named like a label, as a list of at most one. */
+export const usualTargetOf = (part: TablePart): string[] => [columnAmong(part.header, TARGETS) ?? []].flat();
+
 /** @throws HelioError HELIO-1003 unless a column has the name of a label, or only one is left beside the input */
 export function targetColumnOf(part: TablePart, input: 'text' | 'images'): string {
-  const usual = columnAmong(part.header, TARGETS);
+  const [usual] = usualTargetOf(part);
   if (usual !== undefined) return usual;
   const inputs = inputColumnsOf(part, input, []);
   const others = part.header.filter((name) => !inputs.includes(name) && !part.unnamed.includes(name));

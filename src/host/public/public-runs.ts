@@ -14,6 +14,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { checkpointCard } from '../../run/checkpoints/checkpoint-card.ts';
 import type { OfferedModel, OpenedOffer } from '../../run/publish/offered-checkpoints.ts';
 import { publicFilesOf } from '../../run/publish/public-files.ts';
+import { stepScaleIn } from '../../run/views/overview.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -132,8 +133,14 @@ export class PublicRuns {
     const newest = page.checkpoints ? (final ?? (await offered?.newest())) : undefined;
     const archiveOf = (model: OfferedModel): Pick<PublicDownload, 'name' | 'archive'> => {
       const { state, isLossUnconfirmed } = source.now();
-      const facts = { ...model, parameters: source.parameters, ...(final && { ending: state, isLossUnconfirmed }) };
-      const name = `${source.job.name}-step-${model.runStep}`;
+      const mergedSteps = stepScaleIn(source)(model.runStep);
+      const facts = {
+        ...model,
+        mergedSteps,
+        parameters: source.parameters,
+        ...(final && { ending: state, isLossUnconfirmed }),
+      };
+      const name = `${source.job.name}-step-${mergedSteps}`;
       // Without the goal, which can be edited: `curl -C -` resumes without checking that the archive is the same.
       const files = publicFilesOf(
         model.folder,

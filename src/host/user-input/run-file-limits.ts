@@ -67,6 +67,7 @@ export function dropHubCredentials(environment: NodeJS.ProcessEnv, folder: strin
     HF_TOKEN: undefined,
     HUGGING_FACE_HUB_TOKEN: undefined,
     HF_TOKEN_PATH: undefined,
+    HF_PROFILE: undefined,
     HF_HUB_CACHE: undefined,
     HUGGINGFACE_HUB_CACHE: undefined,
     HF_HOME: path.join(folder, 'huggingface'),

@@ -192,6 +192,7 @@ export class IslandSupervisor {
             name,
             [
               ...commonArguments,
+              '--no-fetch',
               '--trace',
               path.join(state, 'trace.json'),
               // The run file is local and trusted, so islands read its data files directly.

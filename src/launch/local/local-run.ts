@@ -27,6 +27,8 @@ type Serving = ServeLine & { readonly kind: 'serving' };
 export interface LocalRunOptions extends IslandOptions {
   /** Arguments of `serve`: a run file, or `--resume RUN`. */
   readonly serveArguments: readonly string[];
+  /** The address options of `serve`, if other machines may join. */
+  readonly addressArguments?: readonly string[] | undefined;
   /** With the number of islands and the runs folder, their processes load while the coordinator prepares the run. */
   readonly expected?: ExpectedIslands;
   /** Called once the run is prepared. A result replaces `engineArguments`. */
@@ -119,10 +121,11 @@ class CoordinatorSupervisor {
   }
 
   #arguments(): readonly string[] {
-    if (this.#served === undefined) return [...this.#options.serveArguments, '--host', '127.0.0.1', '--port', '0'];
+    const { serveArguments, addressArguments = ['--host', '127.0.0.1', '--port', '0'] } = this.#options;
+    if (this.#served === undefined) return [...serveArguments, ...addressArguments];
     // Restart on the same port, where the islands reconnect.
     const { folder, port } = this.#served;
-    return ['--resume', folder, '--host', '127.0.0.1', '--port', String(port)];
+    return ['--resume', folder, ...addressArguments, '--port', String(port)];
   }
 
   /** Runs one coordinator process until it exits. */

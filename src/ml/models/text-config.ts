@@ -54,7 +54,9 @@ export function requireCausalModel({ file, json, modelType }: ConfigReader): voi
   if (evidence !== false)
     throw unusableModel(
       file,
-      `${evidence}, but a base must be a causal language model, not an encoder, encoder-decoder or classifier`,
+      json.is_encoder_decoder === true
+        ? `${evidence}, and encoder-decoders are not supported`
+        : `${evidence}, but training on plain text needs a causal language model`,
       json.is_encoder_decoder === true ? OWN_LOOP : NEEDS_LABELS,
     );
 }

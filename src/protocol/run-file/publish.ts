@@ -34,6 +34,13 @@ export const refusesLocalData = (job: {
   readonly publish?: { readonly page?: { readonly allowLocalData?: boolean | undefined } | undefined } | undefined;
 }): boolean => job.publish?.page !== undefined && job.publish.page.allowLocalData !== true && !job.data.private;
 
+/** Whether islands may download the trained model. Federation sites may, unless each has a model of its own. */
+export const offersResult = (job: {
+  readonly data: { readonly private: boolean };
+  readonly model: { readonly personal?: unknown };
+  readonly publish?: { readonly toIslands?: boolean | undefined } | undefined;
+}): boolean => (job.data.private || job.publish?.toIslands === true) && job.model.personal === undefined;
+
 /** An invitation admits any holder, and a sign-in link opens the dashboard. `none` only asks the host. */
 const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)/;
 /** A Hub token, an API token, or an invitation without its link. */
@@ -53,6 +60,10 @@ export const publishSchema = z
       })
       .optional()
       .describe('Serve a page at /public/RUN that needs no token. `{}` turns it on with the defaults.'),
+    toIslands: z
+      .boolean()
+      .optional()
+      .describe('Let the islands that trained download the model when the run finishes.'),
     hub: hubSchema.optional().describe('Push checkpoints, and then the trained model, to the Hugging Face Hub.'),
   })
   .describe('What the host makes public. Default: nothing.');

@@ -173,7 +173,7 @@ const common = {
   islands: count(10_000)
     .default(DEFAULT_ISLANDS)
     .describe(
-      'Number of islands that the run is planned for, and waits for at its start. Default: 4; one per device for a fine-tune on this machine; 2 for a table without private data or secure aggregation; rl.learners + 2 with `rl`.',
+      'Number of islands that the run is planned for, and waits for at its start. Default: 4; 1 with `serve`, so that the run starts with the first machine and later ones share its steps; one per device for a fine-tune on this machine; 2 for a table without private data or secure aggregation; rl.learners + 2 with `rl`.',
     ),
   stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
   evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),

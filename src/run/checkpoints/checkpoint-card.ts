@@ -1,16 +1,20 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { progressText } from '../../api-schemas/progress.ts';
 import { hubNameOf } from '../../hub/model.ts';
 import { readConfigFile } from '../../ml/models/config-file.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
-import { stepText } from '../../protocol/run-file/endless.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
 import { markdownText } from '../../util/markdown.ts';
+import { plannedStepsOf } from '../views/work.ts';
 
 export interface CardFacts {
   readonly parameters: number;
   readonly runStep: number;
+  /** Default: those that the plan has at `runStep`. */
+  readonly mergedSteps?: number | undefined;
   /** For a checkpoint, that of the latest validation before it. */
   readonly validationLoss: number | null;
   /** One island alone has measured the loss of a run that has ended. */
@@ -18,6 +22,9 @@ export interface CardFacts {
   /** Set for the model of a run that has ended. */
   readonly ending?: string | undefined;
 }
+
+const plannedStepAt = (job: Job, runStep: number): number =>
+  Math.min(plannedStepsOf(job), runStep * Math.round(plannedStepsOf(job) / job.stop.steps));
 
 /** The Hub name of a run's base model. A local base has none, and its path is private. */
 export const publicBaseOf = ({ model }: Job): string | undefined => hubNameOf(model.base ?? '')?.split('@')[0];
@@ -32,7 +39,8 @@ export function checkpointCard(folder: string, job: Job, facts: CardFacts, sourc
   const config = readConfigFile(path.join(folder, 'config.json'));
   const isLanguage = config !== undefined && job.model.architecture !== 'external' && generatesText(folder, job);
   const goal = job.publish?.page?.goal;
-  const at = stepText(runStep, job.stop.steps);
+  const totalSteps = isEndless(job.stop.steps) ? null : plannedStepsOf(job);
+  const at = progressText({ steps: facts.mergedSteps ?? plannedStepAt(job, runStep), totalSteps });
   const header = [
     ...(base === undefined ? [] : [`base_model: ${base}`]),
     ...(isLanguage ? ['library_name: transformers', 'pipeline_tag: text-generation'] : []),

@@ -4,6 +4,7 @@ import type { WorkerAggregation } from '../../coordinator/aggregation/worker-agg
 import type { Ending, RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
+import { offersResult } from '../../protocol/run-file/publish.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { OpenRlTask } from '../../rl/task.ts';
 import { removeLocalToken } from '../../run-folder/admin-token.ts';
@@ -88,7 +89,7 @@ export async function runUntilEnded(
       skipScoring,
       () => reportUndecided(opened, parts, server, kept, parts.say),
     );
-    if (opened.prepared.job.data.private)
+    if (opened.prepared.job.data.private || offersResult(opened.prepared.job))
       await tryOptionalOutput('the list of sites that may download the result', parts.say, () =>
         writeRecipients(opened.folder, server.state),
       );

@@ -1,6 +1,7 @@
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
 import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
+import { tokenOf } from '../../hub/local-cache.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { questionNotices } from '../../report/question-text.ts';
 import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
@@ -21,5 +22,13 @@ export function noticesOf(
     ...privacyNotices(job, trainedCount),
     ...examplePrivacyNotices(job),
     ...energyPlanNotices(job, Date.now()),
+    ...hubLoginNotices(job),
   ];
+}
+
+function hubLoginNotices({ publish }: PreparedRun['job']): readonly string[] {
+  const expiresAtS = publish?.hub && tokenOf(process.env)?.expiresAtS;
+  if (expiresAtS === undefined) return [];
+  const day = new Date(1000 * expiresAtS).toISOString().slice(0, 10);
+  return [`Your Hugging Face login expires on ${day}. For later pushes, set HF_TOKEN to a permanent token.`];
 }

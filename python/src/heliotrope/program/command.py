@@ -57,13 +57,25 @@ def _own_program() -> list[str] | None:
     return None
 
 
+def _hub_login(command: str) -> dict[str, str]:
+    """huggingface_hub renews a browser login in its file, and also knows Colab's secrets."""
+    if command not in ("train", "serve", "export") or "HF_TOKEN" in os.environ:
+        return {}
+    try:
+        from huggingface_hub import constants, get_token
+    except ImportError:
+        return {}
+    token = None if constants.HF_HUB_DISABLE_IMPLICIT_TOKEN else get_token()
+    return {"HF_TOKEN": token} if token and not os.path.exists(constants.HF_TOKEN_PATH) else {}
+
+
 def program_environment(command: str) -> dict[str, str]:
     """The environment in which the program uses this Python's PyTorch, unless HELIOTROPE_PYTHON is set.
 
     The program falls back to its managed install if this PyTorch fails its self-test, as a CPU build does on
     a GPU. Prints what to install if `command` may need PyTorch, and this one is unusable.
     """
-    environment = dict(os.environ)
+    environment = {**os.environ, **_hub_login(command)}
     # A run starts several processes, which would otherwise each compile the same files.
     cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     if os.path.isabs(cache):

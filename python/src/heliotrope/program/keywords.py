@@ -162,7 +162,7 @@ class _Translation:
             self._own[name] = value
         elif name in _CONFIGS:
             self._take_config(name, value)
-        elif name in self._rules or self._rule_of(name) or name == "model_init_kwargs":
+        elif name in self._rules or self._rule_of(name):
             self._direct[name] = _plain(value)
         elif name.replace("_", "-") in UNSUPPORTED_OPTIONS:
             if value:
@@ -170,6 +170,8 @@ class _Translation:
         elif name in _table()["flags"][self._function]:
             is_set = name == "set" and isinstance(value, Mapping)
             (self._own if is_set else self._result.flags).update(value if is_set else {name: value})
+        elif name in _table()["rules"][_GRPO]:
+            self._problems.append(f"{name}: It is not supported without `rl=` (docs/guides/rl.md).")
         else:
             known = [*_table()["keys"], *_table()["flags"][self._function], *_CONFIGS, *self._rules]
             close = difflib.get_close_matches(name, known, 1, 0.8)
@@ -189,7 +191,7 @@ class _Translation:
                 f"{argument}: A GRPOConfig derives batch sizes that have no equivalent. "
                 "Pass its settings as a dictionary, and the reward in `rl=` (docs/guides/rl.md)."
             )
-        elif _CONFIGS[argument] in _classes_of(config) and (method := _other_method(config)):
+        elif method := _other_method(config):
             self._problems.append(
                 f"{argument}: {method} is not supported. Use an SFTConfig, a DPOConfig or a plain LoraConfig."
             )
@@ -339,8 +341,10 @@ class _Translation:
             del given["model_init_kwargs"]
             self._notices.append("model_init_kwargs is not used: each island chooses how to load the model.")
         if "BitsAndBytesConfig" in _classes_of(given.get("quantization_config")):
-            is_4bit = given.pop("quantization_config").load_in_4bit
-            given["load_in_4bit" if is_4bit else "load_in_8bit"] = True
+            config = given.pop("quantization_config")
+            given["load_in_4bit" if config.load_in_4bit else "load_in_8bit"] = True
+            if config.llm_int8_skip_modules:
+                self._problems.append("llm_int8_skip_modules: It is not supported. Remove it.")
         if given.get("use_rslora") is True and isinstance(rank := given.get("lora_r", given.get("r")), int):
             given |= {"use_rslora": False, "lora_alpha": given.get("lora_alpha", 8) * math.sqrt(rank)}
         if isinstance(given.get("callbacks"), list | tuple):
@@ -394,6 +398,10 @@ class _Translation:
             self._set("adam_beta1", "inner.betas", betas, own)
         if "warmup_ratio" in given and given.get("warmup_steps") == 0:
             del given["warmup_steps"]
+        # In transformers, only constant_with_warmup is constant and warms up.
+        if given.get("lr_scheduler_type") == "constant":
+            given.pop("warmup_ratio", None)
+            given["warmup_steps"] = 0
         if given.pop("use_cpu", False) and self._function == "train":
             self._result.flags["device"] = "cpu"
         steps = given.get("logging_steps")
@@ -442,8 +450,9 @@ class _Translation:
             return {rule["key"]: value}
         # Text may be a secret, unless it is one of a few choices.
         is_shown = isinstance(value, int | float) or (isinstance(value, str) and "values" in rule)
-        why = rule.get("why", "It has no equivalent.")
-        remedy = f"Pass `{rule['instead']}`." if "instead" in rule else "Remove it."
+        why = rule.get("why", "It is not supported.")
+        instead = rule.get("instead", "key" in rule and f"set={{{rule['key']!r}: ...}}")
+        remedy = f"Pass `{instead}`." if instead else "Remove it."
         self._problems.append(f"{f'{name}={value!r}' if is_shown else name}: {why} {remedy}")
         return {}
 

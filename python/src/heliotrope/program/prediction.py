@@ -1,4 +1,4 @@
-"""`Result.predict`."""
+"""`Result.predict` and `Result.evaluate`."""
 
 from __future__ import annotations
 
@@ -33,6 +33,19 @@ def predictions_of(folder: Path, data: Any) -> list[dict[str, Any]]:
         file = store(data, "data", Path(scratch), is_table=kind == "table", column=column)
         rows = _predict_images(folder, file) if kind == "images" and not columns else _predict(folder, [file])
     return [{name: value for name, value in row.items() if name != "input"} for row in rows]
+
+
+def scores_of(folder: Path, data: Any) -> dict[str, float]:
+    """The scores of `heliotrope eval`, named as a Trainer names them."""
+    given = data if isinstance(data, list | tuple) else [data]
+    with tempfile.TemporaryDirectory(prefix="heliotrope-") as scratch:
+        is_path = [isinstance(each, os.PathLike) or (each is data and isinstance(each, str)) for each in given]
+        if given and all(is_path):
+            places = [os.path.expanduser(each) for each in given]
+        else:
+            places = [store(data, "eval_dataset", Path(scratch), is_table=_input_of(folder)[0] == "table")]
+        scores = run(["eval", str(folder), *(f"--data={each}" for each in places)])
+    return {f"eval_{name}": scores[name] for name in ("loss", "accuracy") if scores.get(name) is not None}
 
 
 def _input_of(folder: Path) -> tuple[str, Sequence[str]]:

@@ -15,10 +15,10 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Literal
 
 from heliotrope.errors import HelioError
-from heliotrope.program.arguments import PathName, option_words
+from heliotrope.program.arguments import PathName, option_words, runs_folder
 from heliotrope.program.callbacks import log_of
 from heliotrope.program.models import LoadedModel, config_of, library
-from heliotrope.program.prediction import predictions_of
+from heliotrope.program.prediction import predictions_of, scores_of
 from heliotrope.program.process import Process, run
 from heliotrope.program.progress import Silence
 from heliotrope.program.records import is_from
@@ -28,6 +28,8 @@ Format = Literal["transformers", "peft", "gguf", "onnx"]
 # What to do in place of the members of a Trainer or a model.
 _INSTEAD = {
     "generate": "Call result.model.generate.",
+    "save_pretrained_gguf": "Call result.export('gguf').",
+    "save_pretrained_merged": "Call result.save_model(FOLDER, merge=True).",
     "log_history": "Use result.state.log_history.",
     "train": "The run has finished. To train on, pass model=result to heliotrope.train.",
 }
@@ -153,8 +155,10 @@ class Result(os.PathLike[str]):
         }
         return {name: value for name, value in metrics.items() if value is not None}
 
-    def evaluate(self) -> dict[str, float]:
-        """The run's final `eval_loss`."""
+    def evaluate(self, eval_dataset: Any = None) -> dict[str, float]:
+        """`eval_loss`, and any `eval_accuracy`, on records or files. Default: the run's final loss."""
+        if eval_dataset is not None:
+            return scores_of(self.folder, eval_dataset)
         return {name: value for name, value in self.metrics.items() if name in ("eval_loss", "epoch")}
 
     @property
@@ -210,6 +214,23 @@ class Result(os.PathLike[str]):
             return f"Result({str(self.folder)!r})"
         except HelioError:
             return f"Result({str(self._folder)!r}, missing)"
+
+
+def load(run: PathName, *, runs: PathName | None = None) -> Result:
+    """The result of an earlier run.
+
+    :param run: its name or folder
+    :raises HelioError: if there is no such run
+    """
+    places = (Path(run).expanduser().absolute(), runs_folder(runs) / run)
+    folder = next((each for each in places if (each / "summary.json").is_file()), None)
+    if folder is None:
+        raise HelioError(
+            "HELIO-1005",
+            f"There is no run that has ended in {' or '.join(map(str, dict.fromkeys(places)))}.",
+            "`heliotrope runs list` shows the runs.",
+        )
+    return Result(folder, _json_of(folder / "summary.json"))
 
 
 def finished(result: Result, function: str) -> Result:

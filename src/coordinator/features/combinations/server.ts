@@ -8,6 +8,7 @@ import {
   restrictionsAmong,
 } from '../../../combinations/lookup.ts';
 import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
+import { offersResult } from '../../../protocol/run-file/publish.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import type { FeatureContext } from '../../server/context.ts';
@@ -83,12 +84,11 @@ function traitsOf({ host, software, capabilities, isVerified, isRelayed }: Joini
 /** The features without a run-file key that would apply to this island. */
 function automaticFeaturesOf(job: Job, { isLocal, isRelayed }: JoiningIsland): readonly CircumstanceId[] {
   // The islands of an external run already hold its model.
-  const offersResult = runKindOf(job).name === 'built-in' && job.data.private && job.model.personal === undefined;
   return [
     ...where(!isLocal, 'adaptive-compression', 'slow-downlinks'),
     ...where(isRelayed, 'regional-averaging'),
     ...where(job.inner.dropout > 0, 'batch-splitting'),
-    ...where(offersResult, 'result-download'),
+    ...where(runKindOf(job).name === 'built-in' && offersResult(job), 'result-download'),
     ...where(holdsOutOwn(job), 'site-validation'),
   ];
 }

@@ -233,8 +233,11 @@ function figuresOf(region: Region, { id, words, panels, home }: Setting): readon
   // The policy's margins were searched on the first, third, fifth … home of California.
   const heldOut = <T>(all: readonly T[]): readonly T[] => all.filter((_, i) => i % 2 === 1);
   const unfilled = sumOf(seasonsOf(withBattery), 'unfilledImportWh') / sumOf(seasonsOf(withBattery), 'extraImportWh');
+  const withMeter = compared(`${prefix}.metered`, yearsOf(metered, 0), yearsOf(metered, capacityWh));
+  if (sumOf(seasonsOf([...without, ...withBattery]), 'trainedWh') === 0)
+    return [...withMeter, ...compared(`${prefix}.unmetered`, without, withBattery)];
   return [
-    ...compared(`${prefix}.metered`, yearsOf(metered, 0), yearsOf(metered, capacityWh)),
+    ...withMeter,
     ...compared(`${prefix}.unmetered`, without, withBattery),
     ...estimateFigures(`${prefix}.unmetered.no-battery`, without, shown(0)),
     ...estimateFigures(`${prefix}.unmetered.battery`, withBattery, shown(capacityWh)),
@@ -267,7 +270,7 @@ const sumOf = (totals: readonly Totals[], key: keyof Totals): number =>
   totals.reduce((sum, each) => sum + each[key], 0);
 
 const gridPercent = (totals: readonly Totals[]): number =>
-  (100 * sumOf(totals, 'extraImportWh')) / sumOf(totals, 'trainedWh');
+  (100 * sumOf(totals, 'extraImportWh')) / sumOf(totals, 'trainedWh') || 0;
 
 const usedPercent = (totals: readonly Totals[]): number => (100 * sumOf(totals, 'usedWh')) / sumOf(totals, 'usableWh');
 

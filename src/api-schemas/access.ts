@@ -74,6 +74,8 @@ export const offerSchema = z.object({
   modelBytes: count,
   dataBytes: count,
   mergeBytes: count,
+  /** The optimizer state, which an island that trains alone uploads as a backup after a merge. */
+  backupBytes: count.optional(),
   /** With `?island=`, for a browser island of this run: the figures that the dashboard shows. */
   progress: z
     .object({

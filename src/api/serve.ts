@@ -103,7 +103,8 @@ function warnOfChanges(
     notify(
       `stop.epochs applies when a run begins; the resumed run keeps stop.steps ${before.stop.steps} from ${stored}`,
     );
-  const matches = (key: string) => (awaitsData(job) || key === 'evaluation' ? isPartOf : isDeepStrictEqual);
+  const matches = (key: string) =>
+    awaitsData(job) || key === 'evaluation' || key === 'checkpoints' ? isPartOf : isDeepStrictEqual;
   const changed = ([...SETTINGS, 'energy', 'market', 'seed'] as const).filter(
     (key) => !matches(key)(explicit[key], before[key]),
   );

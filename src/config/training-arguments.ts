@@ -482,7 +482,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
   { name: 'text_column', key: 'data.text', note: "It names a classifier's input." },
   { name: 'label_column', key: 'data.target', note: "It names a classifier's label." },
   { name: 'early_stopping_patience', key: 'stop.patience', rule: SAME },
-  { name: 'reward_funcs', key: 'rl.reward', note: 'A reward is built in, or is a program (docs/guides/rl.md).' },
+  { name: 'reward_funcs', key: 'rl.reward', note: 'A reward is built in, or is a program.' },
   { name: 'num_clients', key: 'islands', rule: SAME },
   { name: 'num_rounds', key: 'stop.steps', note: 'Multiply the rounds by outer.innerSteps.' },
   { name: 'full_finetuning', key: 'model.lora', rule: only('use_peft chooses it.', 'use_peft=False', 'false') },

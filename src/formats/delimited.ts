@@ -167,6 +167,12 @@ function recordsOf(text: string, separator: string, source: Source, isSample = f
     });
   } catch (error) {
     if (!(error instanceof CsvError)) throw error;
+    if (!isSample && error.code === 'CSV_MAX_RECORD_SIZE')
+      throw unreadable(
+        source,
+        `the row that begins in line ${line} is longer than ${TABLE_LIMITS.lineBytes / 2 ** 20} MiB, or has a quote that is not closed`,
+        'Shorten the cell, or close its quote.',
+      );
     if (!isSample)
       throw unreadable(
         source,

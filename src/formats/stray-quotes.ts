@@ -48,13 +48,11 @@ export function refuseStrayQuotes(rows: readonly Row[], separator: string, sourc
     // The record's own cells are in its first and last line, so most lines must fit in each column.
     const { length } = row.cells;
     if (!tests.has(length)) tests.set(length, testsFor(length));
-    const fits = tests
-      .get(length)!
-      .flatMap((test, i) =>
-        test === undefined || isMultiline(row.cells[i]!)
-          ? []
-          : 2 * inside.filter((cells) => cells[i] === '' || test(cells[i]!)).length > inside.length,
-      );
+    const fits = tests.get(length)!.flatMap((test, i) => {
+      const filled = inside.map((cells) => cells[i]!).filter((cell) => cell !== '');
+      if (test === undefined || isMultiline(row.cells[i]!) || filled.length < 2) return [];
+      return 2 * filled.filter(test).length > filled.length;
+    });
     const isAligned = separator === '\t' || (inside.length - 1) * (length - 1) >= MIN_ALIGNED_SEPARATORS;
     if (fits.length === 0 ? !isAligned : 2 * fits.filter(Boolean).length <= fits.length) continue;
     throw unreadable(

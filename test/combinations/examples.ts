@@ -137,8 +137,13 @@ export function runFileWith(features: readonly ExampleId[]): Mapping {
     ...(has('classifier') && { inner: { dropout: 0 } }),
     islands: 3,
     batchSize: 8,
-    // Federations weight sites by their examples by default.
-    outer: { strategy: 'fedavg', innerSteps: 2, weightByExamples: false },
+    // Federations weight sites by their examples, and mask their updates, by default.
+    outer: {
+      strategy: 'fedavg',
+      innerSteps: 2,
+      weightByExamples: false,
+      ...(has('private-data') && { secureAggregation: false }),
+    },
     stop: { steps: 6 },
     evaluation: { everyMerges: 1, tokens: 128 },
   };

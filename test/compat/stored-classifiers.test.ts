@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { Summary } from '../../src/report/summary.ts';
@@ -30,9 +31,14 @@ describe.each(RELEASES.filter(({ hasClassifiers }) => hasClassifiers))('classifi
   });
 
   itTrains(release, "have a federation's validations paired with those before the upgrade", async () => {
-    const { text, warm, serve, expected } = open();
+    const { at, text, warm, serve, expected } = open();
     const { link, summary } = expected.federation;
-    const { host, invitation } = await serve(['--resume', 'federation', '--steps', '360', '--islands', '3']);
+    const longer = text('runs/federation/run.yaml').replace(
+      /^( +steps:) (\d+)$/m,
+      (_, key, steps) => `${key} ${+steps + 20}`,
+    );
+    writeFileSync(at('runs/federation/run.yaml'), longer);
+    const { host, invitation } = await serve(['--resume', 'federation', '--islands', '3']);
     const returning = returningLink(link, readLink(invitation).addresses[0]!);
     const site = (name: string) =>
       warm(['join', returning, '--name', name, '--state', name, '--data', `${name}.csv`, '--no-compare']);

@@ -30,6 +30,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
     heldOutPrompts`,
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',
   dpo: 'beta',
+  publish: 'toIslands',
   sweep: 'parameters earlyStopping',
   'data.sources':
     'name paths subset split field promptField completionField weight validation validationFraction packing',
@@ -43,7 +44,8 @@ const REVIEWED: Readonly<Record<string, string>> = {
   checkpoints: 'everyMerges everySteps keep',
   sample: 'prompt chat',
   energy: 'wattsPerCore intensityGPerKWh location plan.deadline plan.objective plan.trust',
-  market: 'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours restrictTo',
+  market:
+    'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours restrictTo allowUnverified',
   outer: `strategy innerSteps startSteps fragments rate optimizer momentum momentumPeriod tailAverage shareMomentumEvery
     quorum pull maxStaleness overlapSteps exactOverlap localShare carryOver oneStepDelay topology averaging proximal
     upCodec downCodec adaptiveRates elastic weightByExamples schedule sliceElements fastLinkCodec maxTrafficGB`,

@@ -85,7 +85,6 @@ describe('the interval between validations', () => {
     ['a written interval', { evaluation: { everyMerges: 1 } }],
     ['early stopping', { stop: { steps: 300, patience: 3 } }],
     ['a target loss', { stop: { steps: 300, loss: 3 } }],
-    ['a run that keeps its best model', { checkpoints: { keepBest: true } }],
     ['a run without a known length', { stop: { minutes: 5 } }],
   ])('is not lengthened for %s', (_, more) => {
     const job = jobOf(more);

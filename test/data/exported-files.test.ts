@@ -103,15 +103,20 @@ describe("a file beside the host's table", () => {
     ['a,y\n1.200,p', 'a;y\n1.300,5;p\n900;q', 1.2, /^$/],
     ['a,y\n"1,125",p', 'a;y\n1,5;p\n2,25;q', 1125, /If that is wrong, .* or save .* decimal points/],
     ['a,y\n1.125,p', 'a;y\n1,5;p\n2,25;q', 1.125, /^$/],
-    ['a,y\n12%,p', 'a,y\n0.12,p\n0.5,q', 12, /"12%" is read as 12, but .* without %/],
-    ['a,y\n0.12,p', 'a,y\n12%,p\n50%,q', 0.12, /numbers in %/],
-    ['a,y\n€12,p', 'a,y\n$12,p\n$50,q', 12, /numbers in \$/],
     ['a,y\n12,p', 'a,y\n$12,p\n$50,q', 12, /^$/],
   ])('reads %j after %j as %d', async (site, host, value, notice) => {
     const { examples, notices } = await read(site, host);
     expect(examples.features).toEqual([value]);
     expect(notices).toMatch(notice);
   });
+
+  it.each([
+    ['a,y\n12%,p', 'a,y\n0.12,p\n0.5,q', 'reads this column without %'],
+    ['a,y\n0.12,p', 'a,y\n12%,p\n50%,q', 'reads this column in %'],
+    ['a,y\n€12,p', 'a,y\n$12,p\n$50,q', 'reads this column in $'],
+  ])('refuses %j after %j, because the unit differs', (site, host, why) =>
+    expect(read(site, host)).rejects.toThrow(why),
+  );
 
   it('may spell booleans differently', async () => {
     const { examples } = await read('c,y\nt,p\nFALSCH,q\n1,q', 'c,y\nTRUE,p\nFALSE,q');

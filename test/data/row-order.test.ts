@@ -110,7 +110,10 @@ describe('a table', () => {
 
   it('gives the validation split and each shard its share of a rare class', async () => {
     // Every tenth row is ill, so a split by position would hold out none of them.
-    const { heldOut, shards } = await examplesOf(classification, folderOf(rows));
+    const { heldOut, shards } = await examplesOf(
+      classification,
+      folderOf(rows.map((row, i) => row.with(1, String(i / 8)))),
+    );
     const counts = (part: number[][]) => [part.length, part.filter(([label]) => label === 0).length];
     expect([heldOut, ...shards].map(counts)).toEqual([[120, 12], ...SHARDS.map(() => [360, 36])]);
   });
@@ -124,18 +127,17 @@ describe('a table', () => {
     expect(heldOut).toEqual(own.filter((_, i) => i % 10 === 9));
   });
 
-  it('warns of copies of rows, but not of rows that are equal by chance', async () => {
-    const noticesOf = async (some: readonly (readonly string[])[]) =>
-      (await prepareData(classification, folderOf(some))).notices.filter((notice) => notice.includes('duplicates'));
+  it('keeps the copies of a row on one side of the split, whatever their labels', async () => {
     const distinct = rows.slice(0, 300).map((row, i) => row.with(1, String(i / 8)));
-    expect(await noticesOf(distinct)).toEqual([]);
-    const [notice] = await noticesOf([...distinct, ...distinct.slice(0, 50)]);
-    expect(notice).toMatch(/^100 of 350 rows are equal to another one/);
-    // A target that follows from the features.
-    const doses = range(300).map(() => random.integer(150));
-    expect(await noticesOf(doses.map((n) => [`${n / 4}`, `${n / 8}`, 'north', 'low', '1']))).toEqual([]);
-    // 1,200 rows with a few hundred possible values.
-    expect(await noticesOf(rows.map((row) => row.with(1, '1')))).toEqual([]);
+    const copies = [...distinct, ...distinct, ...distinct.map((row) => row.with(0, 'ill'))];
+    const { heldOut, shards } = await examplesOf(classification, folderOf(copies));
+    const inputOf = (row: number[]) => row.slice(1).join();
+    const trained = new Set(shards.flat().map(inputOf));
+    expect(heldOut.length).toBeGreaterThan(60);
+    expect([heldOut.length + shards.flat().length, heldOut.filter((row) => trained.has(inputOf(row)))]).toEqual([
+      900,
+      [],
+    ]);
   });
 
   it('records the independent rule for DP-SGD', async () => {

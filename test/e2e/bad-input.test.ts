@@ -411,9 +411,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     const outcome = await run(['sample', 'model'], copy);
     expect([outcome.status, outcome.stderr]).toEqual([
       1,
-      expect.stringMatching(
-        /HELIO-3001.*config\.json.*model_type is "bert", but a base must be a causal.*pytorch\.md/s,
-      ),
+      expect.stringMatching(/HELIO-3001.*config\.json.*model_type is "bert", but this needs a causal.*pytorch\.md/s),
     ]);
   });
 });

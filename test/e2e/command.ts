@@ -260,3 +260,6 @@ function commandLines(): readonly (readonly [pid: number, line: string])[] {
     }
   });
 }
+
+/** The invitation link that a host has printed. */
+export const linkIn = (stderr: string): string => /heliotrope join '(http:[^']+)'/.exec(stderr)![1]!;

@@ -27,15 +27,15 @@ inner: { differentialPrivacy: { epsilon: 1 } }`,
 
   const predict = ['predict', 'dp', '--data', 't.csv'];
   const mismatch = 'model.safetensors does not match its checksum';
+  expect(await run(['runs', 'share', 'dp'], folder)).toMatchObject({ status: 0 });
   writeFileSync(inRun('model.safetensors'), Buffer.from(model).fill(0, model.length - 8));
   for (const command of [
     predict,
     ['eval', 'dp', '--data', 't.csv'],
     ['export', 'dp', '--format', 'onnx'],
     ['runs', 'share', 'dp'],
-    ['runs', 'export', 'dp'],
   ])
-    expect(await run(command, folder)).toMatchObject({ status: 0, stderr: expect.stringContaining(mismatch) });
+    expect(await run(command, folder)).toMatchObject({ status: 1, stderr: expect.stringContaining(mismatch) });
   const { trainingSha256, ...encoding } = JSON.parse(readFileSync(inRun('preparation.json'), 'utf8'));
   const shared = readFileSync(path.join(folder, 'dp-result/preparation.json'), 'utf8');
   expect([trainingSha256.length, JSON.parse(shared)]).toEqual([64, encoding]);

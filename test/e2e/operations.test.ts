@@ -6,7 +6,7 @@ import { storeConditions, withStoredConditions } from '../../src/cli/market/stor
 import type { Summary } from '../../src/report/summary.ts';
 import { readSecret } from '../run-folder/secrets.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { run, runWarm, scratch, start, startWarm, tinyRun, trainInOneProcess } from './command.ts';
+import { linkIn, run, runWarm, scratch, start, startWarm, tinyRun, trainInOneProcess } from './command.ts';
 import { lightRun } from './light-run.ts';
 
 /** Operating a long-running coordinator. */
@@ -18,7 +18,6 @@ const STEPS = 200;
 
 const summaryIn = (folder: string, name: string): Summary =>
   JSON.parse(readFileSync(path.join(folder, 'runs', name, 'summary.json'), 'utf8')) as Summary;
-const linkIn = (stderr: string): string => /heliotrope join '(http:[^']+)'/.exec(stderr)![1]!;
 const hasMerged = (folder: string, name: string): Promise<void> =>
   expect.poll(() => readFileSync(path.join(folder, 'runs', name, 'metrics.jsonl'), 'utf8')).toContain('"kind":"merge"');
 

@@ -32,7 +32,7 @@ const RUN = {
     tailAverage: 2,
     upCodec: 'f32',
   },
-  checkpoints: { everyMerges: 2 },
+  checkpoints: { everyMerges: 2, keepBest: false },
   stop: { steps: 32 },
 };
 const REASON = 'the work of attic failed verification';

@@ -67,7 +67,9 @@ it('the review of a capped site does not warn of validation scores, which the si
 it('a site is told of metrics and example counts in exactly the runs that send them', () => {
   const told = (more: string, site = {}): string => privacyWarnings(jobOf(more), site).join('\n');
   const masked = 'outer: { strategy: fedavg, secureAggregation: {} }';
-  expect(told(masked)).toMatch(/without noise or masks: .*confusion matrix and AUC.*exact number of training examples/);
+  expect(told(masked)).toMatch(/without noise or masks: .*exact number of training examples/);
+  expect(told(masked)).not.toMatch(/without noise or masks: .*confusion matrix/);
+  expect(told('outer: { strategy: fedavg, averaging: median }')).toMatch(/confusion matrix and AUC/);
   expect(told(masked, { evaluates: false })).not.toMatch(/confusion|validation/);
   for (const noisy of [
     'inner: { differentialPrivacy: { epsilon: 4 } }',

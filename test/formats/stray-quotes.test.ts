@@ -17,12 +17,10 @@ describe.each([',', ';', '\t'])('with the separator %j', (separator) => {
     ['"', 0],
     ['"', 1],
     ['"', 2],
-  ])('two cells %s in column %i are reported with the rows between them', (cell, column) => {
+  ])('two cells %s in column %i are refused, because the rows between them would be lost', (cell, column) => {
     const text = fileWith(cell, column);
-    const { rows, notices } = parseDelimited(text, { source });
-    expect(rows).toHaveLength(12 - 5);
-    expect(notices).toEqual([expect.stringMatching(/lost 5 rows: .* lines 4 to 9,/)]);
-    expect(csvRecords(text, source).notices).toEqual([expect.stringMatching(/^a.csv:4: a quoted cell spans/)]);
+    for (const read of [() => parseDelimited(text, { source }), () => csvRecords(text, source)])
+      expect(read).toThrow(/begins in line 4 contains 5 more lines/);
   });
 
   it('an address of several lines is not reported', () => {
@@ -33,4 +31,9 @@ describe.each([',', ';', '\t'])('with the separator %j', (separator) => {
 
 it('prose with a comma in its first line is not reported', () => {
   expect(csvRecords('prompt,completion\n"Hello,\nhow are you?",Fine\n', source).notices).toEqual([]);
+});
+
+it('two lines of prose with one comma each are one cell', () => {
+  const text = `text,label\n${'Good,yes\nBad,no\n'.repeat(5)}"Well, it works\nmostly",yes\n`;
+  expect(parseDelimited(text, { source }).rows).toHaveLength(11);
 });

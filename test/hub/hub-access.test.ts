@@ -181,12 +181,18 @@ describe('a refusal by the Hub', () => {
 describe('the token for the Hub', () => {
   it('is from the environment, or else from `hf auth login`', async () => {
     write('hf/token', 'stored\n');
+    write(
+      'hf/stored_tokens',
+      '[own]\nhf_token = stored\n\n[oauth-work]\nhf_token = of-work\nexpires_at = 4102444800\n',
+    );
     const cases: [NodeJS.ProcessEnv, string | undefined][] = [
       [{}, 'stored'],
       [{ HF_TOKEN: 'given' }, 'given'],
       [{ HF_TOKEN_PATH: write('elsewhere', 'other') }, 'other'],
       [{ HF_HOME: '', XDG_CACHE_HOME: path.dirname(path.dirname(write('xdg/huggingface/token', 'xdg'))) }, 'xdg'],
       [{ HF_HUB_DISABLE_IMPLICIT_TOKEN: '1' }, undefined],
+      [{ HF_PROFILE: 'work', HF_TOKEN: 'given' }, 'of-work'],
+      [{ HF_PROFILE: 'unknown' }, undefined],
     ];
     for (const [i, [variables, token]] of cases.entries()) {
       await fetched(`sun/model-${i}`, variables);

@@ -40,7 +40,11 @@ const evalJson = async <T>(model: string, options: EvalCommandOptions): Promise<
   JSON.parse(await evalText(model, options, true));
 
 /** Hosts a run, and joins it once with each set of options. */
-async function train(name: string, job: object, sites: readonly { name: string; data?: string[] }[]) {
+async function train(
+  name: string,
+  job: object,
+  sites: readonly { name: string; data?: string[]; allowUnmasked?: boolean }[],
+) {
   const file = at(`${name}.yaml`);
   writeFileSync(file, JSON.stringify({ islands: sites.length, ...job }));
   const link = Promise.withResolvers<string>();
@@ -120,7 +124,7 @@ describe('a federation', () => {
       data: { ...example(houses('example.csv', 20), 'price'), validation: reference },
       ...{ outer: { strategy: 'fedavg' }, stop: { steps: 40 } },
     };
-    const sites = ['north', 'south'].map((name) => ({ name, data: [houses(`${name}.csv`, 200)] }));
+    const sites = ['north', 'south'].map((name) => ({ name, data: [houses(`${name}.csv`, 200)], allowUnmasked: true }));
     const { summary, results } = await train('reference', job, sites);
     const measured = await evalJson<{ metrics: RegressionMetrics }>(results[0]!, { data: [reference] });
     expect(summary).toMatchObject({ lossMeasuredBy: { host: true }, metrics: { examples: 90 } });
@@ -143,10 +147,10 @@ describe('a federation', () => {
     for (const { name, data } of sites) {
       const comparison = await evalJson<SiteComparison>(model, { data, compare: true });
       own.push(comparison);
-      // The comparison holds out as many rows as the site did in the run, and trains on the others.
-      const { examples } = summary.islandDetails.find(({ island }) => island === name)!.measured!.last;
+      expect(summary.islandDetails.find(({ island }) => island === name)!.measured).toBeUndefined();
+      const { examples } = comparison.shared.metrics;
       const rows = readFileSync(data[0]!, 'utf8').trim().split('\n').length - 1;
-      expect([comparison.shared.metrics.examples, comparison.trainingExamples]).toEqual([examples, rows - examples]);
+      expect(comparison.trainingExamples).toBe(rows - examples);
       expect(saidBy(name)).toMatch(new RegExp(`this site's ${examples} held-out examples.*shared +local.*RMSE`, 's'));
     }
     for (const line of (await evalText(model, { data: [files.south], compare: true })).trimEnd().split('\n'))
@@ -185,7 +189,7 @@ describe('a federation', () => {
       ...{ inner: { differentialPrivacy: { epsilon: 4 } }, stop: { steps: 20 } },
     };
     const { summary, summaryText, saidBy } = await train('noisy', job, [
-      { name: 'east', data: [patients('east.csv', 400)] },
+      { name: 'east', data: [patients('east.csv', 400)], allowUnmasked: true },
     ]);
     expect(summary.metrics).toBeUndefined();
     expect(summaryText).toMatch(/warning +Accuracy alone can hide a missed class.*sites do not send them/);

@@ -30,7 +30,9 @@ describe('the warnings for a classifier', () => {
   });
 
   it('suggest a threshold only if the model ranks well and misses a class', () => {
-    expect(warnings(patients([90, 'well', 0.05], [10, 'ill', 0.4]))[0]).toMatch(/AUC 1\.000\): choose a threshold/);
+    expect(warnings(patients([90, 'well', 0.05], [10, 'ill', 0.4]))[0]).toMatch(
+      /AUC 1\.000\): train longer, or choose a threshold/,
+    );
     expect(warnings(patients([4, 'well', 0.1], [2, 'ill', 0.9]))).toEqual([
       "The model's accuracy, 100.0 %, is within chance of the majority baseline on 6 examples: always predicting “well” gives 66.7 %.",
     ]);

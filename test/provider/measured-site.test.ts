@@ -141,6 +141,7 @@ describe('a battery without a meter', () => {
     location: { latitudeDeg: 48, longitudeDeg: 7.85 },
     solar: { arrays: [{ peakW: 5_000, tiltDeg: 30, azimuthDeg: 180 }] },
     battery: BATTERY,
+    policy: { unmeteredMarginPercent: 0 },
   });
   const [plant, weatherAt] = [plantOf(site)!, assumedWeather(site, 0.7)];
   const opened = () =>

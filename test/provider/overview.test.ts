@@ -136,13 +136,13 @@ battery: { capacityWh: 10000, chargeW: 5000, dischargeW: 5000 }\n`;
   expect(trainsInTheDark(`${home}evcc: { host: evcc.local }`)).toContain(true);
 });
 
-it('counts energy of unknown source toward the grid share, and has no share without training', () => {
+it('leaves energy of unknown source out of the grid share, and has no share without training', () => {
   const past = gridShareOf([
     { pv: 500, battery: 100, grid: 100 },
     { pv: 150, battery: 0, grid: 0, unallocated: 150 },
   ]);
   expect(gridShareText({ expected: gridShareOf([{ pv: 0, battery: 0, grid: 0 }]), past })).toBe(
-    'no training expected today, 25 % in the last four weeks',
+    'no training expected today, 12 % in the last four weeks',
   );
 });
 

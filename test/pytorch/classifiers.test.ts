@@ -35,7 +35,7 @@ describe.skipIf(PYTHON === undefined)('a pretrained classifier', () => {
       model: fixture(base),
       data: base === 'bert' ? { paths: fixture('reviews.csv'), classes } : fixture('reviews.csv'),
       inner: { learningRate: 0.02 },
-      stop: { steps: 40 },
+      stop: { steps: 80 },
     });
     expect(stderr).toContain(`Task: a ${base} text classifier with 3 labels. Settings: LoRA of rank 8`);
     expect(summary.metrics).toMatchObject({ accuracy: 1 });

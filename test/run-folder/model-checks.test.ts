@@ -26,11 +26,11 @@ function endedRun(summary: object = { weightsSha256 }) {
   return { folder, write };
 }
 
-it.each(FILES)('warns if %s changes and keeps its size', async (name) => {
+it.each(FILES)('refuses the model if %s changes and keeps its size', async (name) => {
   const { folder, write } = endedRun();
   expect([await weightChecksums(folder), await checkModel(folder)]).toEqual([weightsSha256, []]);
   write(name, 'abd');
-  expect(await checkModel(folder)).toEqual([expect.stringContaining(`${path.join(folder, name)} does not match`)]);
+  await expect(checkModel(folder)).rejects.toThrow(`${name} does not match`);
 });
 
 it('hashes large files while they are written, and the others afterwards', async () => {
@@ -65,9 +65,9 @@ it('warns of a failed run, and of a damaged summary', async () => {
   expect(await checkModel(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
 });
 
-it('warns of an interrupted run only if its model has no trained step', async () => {
+it('refuses an interrupted run only if its model has no trained step', async () => {
   const warningsAt = (steps: number) => checkModel(endedRun({ status: 'interrupted', steps }).folder);
-  expect(await warningsAt(0)).toEqual([expect.stringContaining('has its initial weights')]);
+  await expect(warningsAt(0)).rejects.toThrow('has no trained model');
   expect(await warningsAt(1)).toEqual([]);
 });
 
@@ -95,5 +95,5 @@ it('the error for an empty weight file says how to write it again', () => {
 it('says that a resume trains further, and names a run outside runs/ by its path', async () => {
   const { folder, write } = endedRun({ weightsSha256, status: 'interrupted' });
   write(FILES[0]!, 'abd');
-  expect((await checkModel(folder))[0]).toContain(`remaining steps with \`heliotrope train --resume ${folder}\``);
+  await expect(checkModel(folder)).rejects.toThrow(`remaining steps with \`heliotrope train --resume ${folder}\``);
 });

@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
-import { OPERATIONS } from '../../src/api/operations.ts';
 import { openModel, requireSameBase } from '../../src/config/model-chain.ts';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import { type OpenedRun, openRun, releaseRun } from '../../src/run/lifecycle/open-run.ts';
+import { lastingPathOf } from '../../src/run-folder/base-links.ts';
 import { newestRuns } from '../../src/run-folder/run-folder.ts';
 import { runIdentity } from '../../src/run-folder/run-identity.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
@@ -42,35 +42,12 @@ it('a run follows its base to the new name, however often the old one is used ag
   expect(() => openModel(inRuns('chat/adapter'))).toThrow('has changed since the adapter');
 });
 
-it('a repeated run warns of exported adapters, if a fine-tune builds on it', async () => {
-  writeFileSync(path.join(root, 'a.txt'), 'The sun rose and the island trained until it set.\n'.repeat(600));
-  async function warningsOf(name: string): Promise<readonly string[]> {
-    const file = path.join(root, 'new.yaml');
-    const small = { model: { layers: 1, width: 8, heads: 1 }, context: 16, evaluation: { tokens: 128 } };
-    writeFileSync(file, JSON.stringify({ name, data: 'a.txt', tokenizer: { vocabularySize: 257 }, ...small }));
-    const opened = (await openRun({ kind: 'file', file, runs })) as OpenedRun;
-    releaseRun(opened);
-    return opened.prepared.notices.filter((notice) => notice.includes('export them again'));
-  }
-  expect(await warningsOf('text')).toEqual([expect.stringContaining('run chat is now the run text-1.')]);
-  expect(await warningsOf('text')).toEqual([]);
-});
-
-it("a run that awaits its first island's model gives that warning at once", async () => {
-  const file = path.join(root, 'new.yaml');
-  writeFileSync(file, JSON.stringify({ name: 'text', model: { architecture: 'external' }, stop: { steps: 10 } }));
-  const stop = new AbortController();
-  const events: { readonly kind: string }[] = [];
-  const emit = (event: { readonly kind: string }): void => {
-    events.push(event);
-    if (event.kind === 'awaits-model') stop.abort();
-  };
-  const context = { runs, environment: {}, signal: stop.signal, emit, notify: () => {} };
-  await OPERATIONS.serve(file, { host: '127.0.0.1', port: 0, lan: false }, context);
-  expect(events).toContainEqual({
-    kind: 'notice',
-    sentence: expect.stringContaining('run chat is now the run text-1.'),
-  });
+it('the path that an exported adapter names keeps its run, when a new run takes the name', () => {
+  runIdentity('text', inRuns('text'));
+  const lasting = lastingPathOf(inRuns('text'));
+  expect(realpathSync(lasting)).toBe(inRuns('text'));
+  replaceRunFolder(runs, 'text').unlock();
+  expect(realpathSync(lasting)).toBe(inRuns('text-1'));
 });
 
 it('a run file is replaced as a whole, so that a crash cannot damage it, and its run keeps its age', async () => {

@@ -91,7 +91,15 @@ beforeAll(async () => {
   const visitor = { link, name: 'visitor', state: at('visitor'), patience: 60, out: at('contract.json') };
   contract = await printed(() => review(visitor, { ...context, json: false }));
   const site = { name: 'north', state: at('north'), data: [at('records.csv')], quiet: true, listen: false } as const;
-  const options = { ...site, device: 'cpu', threads: 1, dataCache: 1, patience: 60, evaluate: true } as const;
+  const options = {
+    ...site,
+    device: 'cpu',
+    threads: 1,
+    dataCache: 1,
+    patience: 60,
+    evaluate: true,
+    allowUnmasked: true,
+  } as const;
   joined = JSON.parse(await printed(() => join(link, options, context)));
   summary = (await over)!;
 });

@@ -34,7 +34,7 @@ it.each([
       changes(name) ? values.map((value, i) => value + 30 * Math.sin(i)) : values,
     ]),
   );
-  const { expected: answer, ...expected } = (await sampleBoth(prepared, after))!;
+  const { expected: answer, prompt: _prompt, ...expected } = (await sampleBoth(prepared, after))!;
   expect(answer).toBe(`The sun rose at ${Number(/\d+/.exec(job.sample.prompt!)) % 12}.`);
   expect(expected.after).not.toBe(expected.before);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };

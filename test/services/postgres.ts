@@ -1,5 +1,5 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
-import { chownSync, mkdtempSync, rmSync } from 'node:fs';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
+import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createConnection, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -13,7 +13,7 @@ export interface PostgresServer {
 }
 
 /** @returns undefined where PostgreSQL is not installed */
-export async function startPostgres(): Promise<PostgresServer | undefined> {
+export async function startPostgres({ requiresTls = false } = {}): Promise<PostgresServer | undefined> {
   const programs = findPostgres();
   if (programs === undefined) return undefined;
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-postgres-'));
@@ -28,6 +28,13 @@ export async function startPostgres(): Promise<PostgresServer | undefined> {
   if (made.status !== 0) throw new Error(`initdb failed: ${made.stderr}${made.stdout}`);
   const port = await freePort();
   const options = ['-D', data, '-p', String(port), '-k', folder, '-c', 'listen_addresses=127.0.0.1', '-c', 'fsync=off'];
+  if (requiresTls) {
+    const certificate =
+      'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=db -keyout server.key -out server.crt';
+    execFileSync('openssl', certificate.split(' '), { ...user, cwd: data, stdio: 'ignore' });
+    writeFileSync(path.join(data, 'pg_hba.conf'), 'hostssl all all 127.0.0.1/32 trust\n');
+    options.push('-c', 'ssl=on');
+  }
   const server = spawn(path.join(programs, 'postgres'), options, { ...user, cwd: folder, stdio: 'ignore' });
   await answering(port, server);
   return {

@@ -21,7 +21,7 @@ it.skipIf(findChromium() === undefined)(
     onTestFinished(() => server.close());
     const browser = await launchChromium();
     onTestFinished(() => browser.close());
-    const page = await browser.newPage({ reducedMotion: 'reduce' });
+    const page = await (await browser.newContext({ reducedMotion: 'reduce' })).newPage();
     page.setDefaultTimeout(0);
     const errors: string[] = [];
     page.on('pageerror', (error) => errors.push(error.message));
@@ -86,6 +86,11 @@ it.skipIf(findChromium() === undefined)(
     expect(await page.getByRole('img', { name: 'QR code' }).count()).toBe(3);
     expect(await page.getByRole('button').or(page.getByRole('navigation')).count()).toBe(0);
     await page.emulateMedia({ media: 'screen' });
+    // The operator who only checks a link is asked first, and the link stays unused.
+    const tab = await page.context().newPage();
+    const asked = tab.waitForEvent('dialog', { timeout: 0 }).then((dialog) => dialog.dismiss());
+    await Promise.all([asked, tab.goto(links[0]!.Link!, { timeout: 0 })]);
+    await tab.close();
     const pupil = await browser.newPage();
     await pupil.goto(links[0]!.Link!, { timeout: 0 });
     await pupil.getByText("Welcome, Zoë O'Neil.").waitFor({ timeout: 0 });

@@ -82,7 +82,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await chart.getByRole('button', { name: 'Table' }).click();
     const last = await chart.getByRole('row').last().getByRole('cell').allTextContents();
     expect(curve.step.at(-1)).toBe(40);
-    expect(last[0]).toBe('40');
+    expect(last[0]).toBe('80');
     expect(Number(last.at(-2))).toBeCloseTo(curve.loss.at(-1)!, 2);
   });
 
@@ -150,6 +150,22 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.reload();
     expect(await page.textContent('h1')).toBe('The losses are not comparable: these runs use different data.');
     await page.unrouteAll();
+  });
+
+  it('counts the merged steps of both islands in curves, checkpoints and events', async () => {
+    await show('/runs/second');
+    const checkpoints = page.getByRole('table').filter({ has: page.getByRole('columnheader', { name: 'Saved' }) });
+    expect(await checkpoints.getByRole('cell').first().textContent()).toBe('80');
+    expect(await page.textContent('main')).not.toMatch(/steps? per island/i);
+    const { events } = await dashboard.ask<Events>('/v1/runs/second/events?kind=merge');
+    expect(events[0]!.sentence).toContain('merged at step 80 ');
+    await show(PAGES['a comparison']);
+    expect(
+      await page
+        .getByRole('row', { name: /^Steps/ })
+        .getByRole('cell')
+        .allTextContents(),
+    ).toEqual(['20', '80']);
   });
 
   it('hides routine events until they are asked for', async () => {

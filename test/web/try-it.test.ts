@@ -80,6 +80,7 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
     await page.getByLabel('age', { exact: true }).fill('41');
     await page.getByRole('button', { name: 'Predict' }).click();
     await result.getByRole('listitem').getByText('<b>ill</b>').waitFor();
+    expect(await result.textContent()).toMatch(/By the model of step \d/);
     await expectAccessible(page);
     expect(errors).toEqual([]);
   });
@@ -92,7 +93,8 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
     await choose('towns.csv', 'age,town\n41,Oslo\n');
     await result.getByText('towns.csv has no column city').waitFor();
     await choose('Ärzte & #1.csv', 'note;city;age\n<img src=x>;Oslo;41\n=1+1;Rome;23\n');
-    await result.getByText('2 of 2 rows predicted in Ärzte & #1.csv. 1 row has a warning.').waitFor();
+    await result.getByText('2 of 2 rows predicted in Ärzte & #1.csv, by the model of step').waitFor();
+    await result.getByText('1 row has a warning.').waitFor();
     await page.getByRole('cell', { name: '<img src=x>' }).waitFor();
     await expectAccessible(page);
     const downloading = page.waitForEvent('download');

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { markOperator } from './data/operator-mark.ts';
   import { type Component, untrack } from 'svelte';
   import { router } from './data/router.svelte.ts';
   import { live } from './data/live.svelte.ts';
@@ -84,6 +85,9 @@
 
   live.preload = () => Promise.allSettled(['runs', 'island', ...TABS.map(([name]) => name)].map((name) => PAGES[name]!()));
   $effect(() => live.start());
+  $effect(() => {
+    if (session.data !== undefined || session.problem?.status === 401) markOperator(isCommunityOperator());
+  });
   $effect(() => {
     void live.reconnects;
     if (run === null || untrack(() => session.data === undefined && !live.exited)) untrack(() => session.load('/v1/session'));

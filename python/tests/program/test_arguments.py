@@ -57,8 +57,9 @@ def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> N
         section = keys_of(tmp_path, data={"validation": "own.txt", "paths": splits})["data"]
     assert section["validation"] == "own.txt"
     splits = whole.train_test_split(1)
-    with pytest.warns(UserWarning, match="The test split of data is the validation data"):
-        assert lines_in(keys_of(tmp_path, data=splits)["data.validation"]) == splits["test"].to_list()
+    # A test split must not select the model.
+    with pytest.warns(UserWarning, match="not used: test"):
+        assert "data.validation" not in keys_of(tmp_path, data=splits)
     upper = whole.with_transform(lambda batch: {"text": [text.upper() for text in batch["text"]]})
     assert lines_in(keys_of(tmp_path, data=upper)["data"])[1:] == [{"text": "TWO"}, {"text": "THREE"}]
 

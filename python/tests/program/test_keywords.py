@@ -69,12 +69,52 @@ def test_the_config_of_another_method_is_refused_by_name() -> None:
     others = {each for each in kinds if issubclass(each, transformers.TrainingArguments)}
     others -= {trl.SFTConfig, trl.DPOConfig, trl.GRPOConfig}
     assert trl.RewardConfig in others
-    for argument, kind in [*(("args", each) for each in others), ("peft_config", peft.AdaLoraConfig)]:
+    adapters = set(peft.PEFT_TYPE_TO_CONFIG_MAPPING.values()) - {peft.LoraConfig}
+    for argument, kind in [
+        *(("args", each) for each in others),
+        *(("peft_config", each) for each in adapters),
+    ]:
         with pytest.raises(HelioError, match=f"{kind.__name__} is not supported"):
             # Some constructors need a GPU or other libraries.
             keys_of(model="a", **{argument: object.__new__(kind)})
     own = type("Own", (trl.SFTConfig,), {})(use_cpu=True, learning_rate=0.003)
     assert keys_of(data=[{"text": "a"}] * 80, args=own)["inner.learningRate"] == 0.003
+
+
+def test_every_field_of_the_installed_configs_is_honored_or_refused_by_name() -> None:
+    kinds = [transformers.Seq2SeqTrainingArguments, peft.LoraConfig, trl.ModelConfig, trl.ScriptArguments]
+    kinds += [trl.SFTConfig, trl.DPOConfig, trl.GRPOConfig]
+    names = {field.name for kind in kinds for field in dataclasses.fields(kind) if field.init}
+    ruled = {name for name, _ in RULES}
+    assert {name for name in names - ruled if not re.fullmatch(_table()["unused"], name)} == set()
+    for name in {name for name, rule in _table()["rules"]["other"].items() if not rule}:
+        assert name in names
+        assert problems_of(**{name: "other"}) == [f"{name}: It is not supported. Remove it."]
+
+
+@pytest.mark.parametrize(
+    ("name", "pointer"),
+    [
+        ("text_column", "data.text"),
+        ("label_column", "data.target"),
+        ("reward_funcs", "rl.reward"),
+        ("full_finetuning", "use_peft=False"),
+        ("model_revision", "NAME@REVISION"),
+        ("num_generations", "rl="),
+    ],
+)
+def test_a_name_with_an_equivalent_points_to_it(name: str, pointer: str) -> None:
+    assert pointer in problems_of(**{name: "other"})[0]
+
+
+def test_settings_keep_the_meaning_that_transformers_gives_them() -> None:
+    assert keys_of(max_grad_norm=0)["inner.clipNorm"] > 1e20
+    assert keys_of(lr_scheduler_type="constant", warmup_steps=10)["inner.warmupSteps"] == 0
+    assert keys_of(lr_scheduler_type="constant_with_warmup", warmup_steps=10)["inner.warmupSteps"] == 10
+    assert keys_of(early_stopping_patience=2, num_clients=3, loss_type="nll") == {
+        "stop.patience": 2,
+        "islands": 3,
+    }
 
 
 def test_settings_of_logging_and_speed_do_not_stop_a_script() -> None:
@@ -159,6 +199,13 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
     ids = result.tokenizer("After 3", return_tensors="pt").input_ids
     trained = result.merge_and_unload()(ids).logits
     torch.testing.assert_close(model(ids).logits, trained, atol=1e-4, rtol=0)
+    again = heliotrope.load(result.folder.name)
+    text = "After 3 comes 4"
+    row = torch.tensor([[*result.tokenizer(text).input_ids, result.tokenizer.eos_token_id]])
+    expected = result.merge_and_unload()(row, labels=row).loss.item()
+    assert again.evaluate([{"text": text}])["eval_loss"] == pytest.approx(expected, abs=1e-3)
+    with pytest.raises(HelioError, match="There is no run"):
+        heliotrope.load("other")
     model.save_pretrained("own")
     base = model.unload()
     assert not torch.allclose(base(ids).logits, trained, atol=1e-3)
@@ -337,7 +384,7 @@ def test_one_error_lists_every_argument_by_name() -> None:
     assert "trian_dataset: There is no such setting. Did you mean `train_dataset=`?" in problems
     assert str(ROOT / "docs/guides/pytorch.md") in "".join(problems)
     assert "hf_secret" not in "".join(problems)
-    assert problems_of(peft_config=peft.IA3Config())[0].endswith("Pass a LoraConfig or a dictionary.")
+    assert problems_of(peft_config=3)[0].endswith("Pass a LoraConfig or a dictionary.")
 
 
 RULES = [(name, rule) for rules in _table()["rules"].values() for name, rule in rules.items()]

@@ -93,7 +93,9 @@ def mesh_of(*names: str) -> Any:
 def joining(link: str, model: Any, **options: Any) -> tuple[heliotrope.Island, torch.optim.Optimizer]:
     parts = nn.ModuleList(model if isinstance(model, list) else [model])
     optimizer = torch.optim.Adam([{"params": list(parts.parameters())}], 1e-2, foreach=False)
-    return heliotrope.join(link, model, optimizer, quiet=True, step_timeout_s=120, **options), optimizer
+    return heliotrope.join(
+        link, model, optimizer, quiet=True, allow_unmasked=True, step_timeout_s=120, **options
+    ), optimizer
 
 
 def train(link: str, model: Any, backward: Callable[[], Any], steps: int = STEPS, **options: Any) -> None:
@@ -245,7 +247,7 @@ def unequal_starts_with_one_batch_and_a_closure() -> None:
     model, lbfgs = Net(seed=dist.get_rank()), partial(torch.optim.LBFGS, lr=0.1, max_iter=2)
     optimizer, methods = lbfgs(model.parameters()), dict(vars(dist.ProcessGroup))
     with hosted(**AVERAGE) as (link, host):
-        with heliotrope.join(link, model, optimizer, quiet=True, tokens=lambda: TOKENS):
+        with heliotrope.join(link, model, optimizer, quiet=True, allow_unmasked=True, tokens=lambda: TOKENS):
             dist.broadcast(ids := ids_of(dist.get_rank()), 0)
             # As for a moving average. The island's hooks must not prevent it.
             copy.deepcopy(model)(ids)
@@ -420,7 +422,7 @@ def local_sgd(model: nn.Module, period: int, *, gathers: bool = False, warns: bo
 
     def loop(net: nn.Module, link: str | None, periods: list[int]) -> None:
         optimizer = torch.optim.SGD(net.parameters(), 0.5, momentum=0.5)
-        with heliotrope.join(link, net, optimizer, quiet=True, step_timeout_s=120):
+        with heliotrope.join(link, net, optimizer, quiet=True, allow_unmasked=True, step_timeout_s=120):
             for step in range(1, steps + 1):
                 logits = net(ids)
                 if gathers:
@@ -462,7 +464,9 @@ def train_to_the_end(model: nn.Module, optimizer: Any, epoch: Callable[[heliotro
     """With the default codecs and outer momentum, and two fragments. All ranks get the saved weights."""
     ids = ids_of(dist.get_rank())
     with hosted(12, innerSteps=4, fragments=2) as (link, host):
-        with heliotrope.join(link, model, optimizer, quiet=True, step_timeout_s=120) as island:
+        with heliotrope.join(
+            link, model, optimizer, quiet=True, allow_unmasked=True, step_timeout_s=120
+        ) as island:
             while not island.should_stop:
                 epoch(island)
         saved: list[Any] = [

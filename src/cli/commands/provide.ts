@@ -1,4 +1,4 @@
-import { copyFileSync, existsSync, rmSync } from 'node:fs';
+import { copyFileSync, existsSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import { findManaged } from '../../accelerator/install/environment.ts';
@@ -203,12 +203,8 @@ export async function provide(
       'Pass --market URL, or set HELIOTROPE_MARKET. `heliotrope market serve` prints the address.',
     );
   const isNew = !existsSync(file) || options.force === true;
-  if (!isNew && hasAnswers(options))
-    throw new HelioError(
-      'HELIO-1006',
-      `${file} already exists.`,
-      'Edit the file, or start over with --force; the old file is kept as site.yaml.1.',
-    );
+  // The same command must start the home again, as after a crash.
+  if (!isNew && hasAnswers(options)) await setUp(file, { ...options, yes: true }, context);
   const asksOnPage = isPage && !hasAnswers(options) && options.force !== true && options.mode === undefined;
   if (isNew && !asksOnPage) await setUp(file, options, context);
   else if (options.mode !== undefined) setMode(file, options.mode, context);
@@ -256,6 +252,14 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   const text = siteText(answers, meters, evcc);
   // Contradicting answers are reported before anything is written.
   parseSite(text, file);
+  if (existsSync(file) && options.force !== true) {
+    if (readFileSync(file, 'utf8') === text) return;
+    throw new HelioError(
+      'HELIO-1006',
+      `${file} already exists, with other settings.`,
+      'Edit the file, or start over with --force; the old file is kept as site.yaml.1.',
+    );
+  }
   makeFolder(path.dirname(file));
   if (existsSync(file)) copyFileSync(file, `${file}.1`);
   // Only the owner may read the site file: it holds the home's location, and may hold a meter's password.

@@ -17,14 +17,9 @@ export interface ChatPrompt {
   readonly ids: readonly number[];
   /** The tools that the prompt describes. */
   readonly tools: readonly Tool[];
-  readonly warnings: readonly string[];
 }
 
-/**
- * Clients offer their tools to every model, and an answer without a call is valid. So tools that the template or the
- * context cannot hold are left out, with a warning.
- * @throws HelioError HELIO-1003 if the template rejects the messages, HELIO-1004 if there is none
- */
+/** @throws HelioError HELIO-1003 if the template or the context cannot hold the chat, HELIO-1004 without a template */
 export function chatPrompt(
   tokenizer: Tokenizer,
   { messages, tools, variables }: Chat,
@@ -41,18 +36,17 @@ export function chatPrompt(
         'Use the roles and the order that it expects.',
       ),
     );
-  const withoutTools = (...warnings: string[]): ChatPrompt => ({ ids: idsWith(), tools: [], warnings });
-  if (tools.length === 0) return withoutTools();
+  if (tools.length === 0) return { ids: idsWith(), tools };
+  const refusal = (why: string): HelioError =>
+    new HelioError('HELIO-1003', `This model cannot use the tools. ${why}`, 'Turn off the tools in your client.');
+  let ids: readonly number[];
   try {
-    const ids = idsWith(tools);
-    if (ids.length < contextLength) return { ids, tools, warnings: [] };
-    return withoutTools(
-      `The tools were left out. With them, the input has ${ids.length} tokens, and the model's context is ${contextLength}.`,
-    );
+    ids = idsWith(tools);
   } catch (error) {
-    if (!(error instanceof HelioError)) throw error;
-    return withoutTools(`The tools were left out. ${error.what}`);
+    throw error instanceof HelioError ? refusal(error.what) : error;
   }
+  if (ids.length < contextLength) return { ids, tools };
+  throw refusal(`With them, the input has ${ids.length} tokens, and the model's context is ${contextLength}.`);
 }
 
 /** Drops whole turns, oldest first, until the prompt has at most `maxTokens`. System messages and the last turn stay. */

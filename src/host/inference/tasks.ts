@@ -50,7 +50,6 @@ export interface TokenCounts {
 
 export interface Generated extends TokenCounts {
   readonly calls?: readonly CalledTool[];
-  readonly warnings?: readonly string[];
   /** Whether the reply ended because it filled the model's context. */
   readonly isContextFull?: boolean;
   /** How many messages `dropsOldTurns` left out. */

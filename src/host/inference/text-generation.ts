@@ -66,9 +66,7 @@ export class TextGeneration {
     const known = this.#loaded.find((each) => each.weights.key === weights.key);
     const tokenizer = known?.tokenizer ?? loadFolderTokenizer(tokenizerFolderOf(weights.folder)).tokenizer;
     let prompt: ChatPrompt =
-      chat === undefined
-        ? { ids: promptIds(tokenizer, options), tools: [], warnings: [] }
-        : chatPrompt(tokenizer, chat);
+      chat === undefined ? { ids: promptIds(tokenizer, options), tools: [] } : chatPrompt(tokenizer, chat);
     const needed = prompt.ids.length + maxTokens;
     const isEnough =
       known !== undefined && known.model.contextLength >= withFullContext(known.model, needed).contextLength;
@@ -160,7 +158,7 @@ export class TextGeneration {
 async function generateReply(
   engine: InferenceEngine,
   tokenizer: Tokenizer,
-  { ids, tools, warnings }: ChatPrompt,
+  { ids, tools }: ChatPrompt,
   options: GenerateOptions,
   report: (progress: Progress) => void,
   signal: AbortSignal,
@@ -179,5 +177,5 @@ async function generateReply(
     if (signal.aborted) break;
   }
   send(reply.end());
-  return { promptTokens: ids.length, completionTokens, calls: reply.calls, warnings };
+  return { promptTokens: ids.length, completionTokens, calls: reply.calls };
 }

@@ -48,7 +48,6 @@ interface Ending {
   readonly tool_calls: readonly ReturnType<typeof callObject>[];
   readonly usage: Readonly<Record<'prompt_tokens' | 'completion_tokens' | 'total_tokens', number>>;
   /** Our addition to OpenAI's format. Undefined if there are none. */
-  readonly warnings: readonly string[] | undefined;
 }
 /** Queues the generation. @throws HelioError at once if the queue is full */
 type Complete = (onDelta: (delta: Delta) => void, signal: AbortSignal) => Promise<Ending>;
@@ -90,7 +89,7 @@ export function addChatRoutes(app: Api, models: ModelCatalog, onFault: ApiOption
       return c.body(stream, 200, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' });
     }
     let [content, reasoning] = ['', ''];
-    const { finish_reason, tool_calls, usage, warnings } = await complete((delta) => {
+    const { finish_reason, tool_calls, usage } = await complete((delta) => {
       if ('content' in delta) content += delta.content;
       else reasoning += delta.reasoning_content;
     }, c.req.raw.signal);
@@ -102,7 +101,7 @@ export function addChatRoutes(app: Api, models: ModelCatalog, onFault: ApiOption
       ...(tool_calls.length > 0 && { content: content || null, tool_calls }),
     };
     const choice = { index: 0, message, logprobs: null, finish_reason };
-    return c.json({ ...head, object: 'chat.completion', choices: [choice], usage, warnings });
+    return c.json({ ...head, object: 'chat.completion', choices: [choice], usage });
   });
 }
 
@@ -128,7 +127,7 @@ function completeWith(
     if (cut.isStopped) stopped.abort();
   };
   return generate(report, stopped.signal).then((generated) => {
-    const { promptTokens, completionTokens, calls = [], warnings = [], isContextFull = false } = generated;
+    const { promptTokens, completionTokens, calls = [], isContextFull = false } = generated;
     answer(cut.rest);
     const made = cut.isStopped ? [] : calls.slice(0, request.parallel_tool_calls ? undefined : 1);
     const isCutOff = (completionTokens >= maxTokens || isContextFull) && !cut.isStopped;
@@ -137,7 +136,6 @@ function completeWith(
       finish_reason: isCutOff ? 'length' : made.length > 0 ? 'tool_calls' : 'stop',
       tool_calls: made.map(callObject),
       usage: { ...usage, total_tokens: promptTokens + completionTokens },
-      warnings: warnings.length > 0 ? warnings : undefined,
     };
   });
 }
@@ -165,7 +163,6 @@ function streamed(
   const sendDelta = (delta: object, end?: Ending): void =>
     send({
       choices: [{ index: 0, delta, logprobs: null, finish_reason: end?.finish_reason ?? null }],
-      warnings: end?.warnings,
     });
   const ending = complete(sendDelta, left.signal);
   sendDelta({ role: 'assistant', content: '' });

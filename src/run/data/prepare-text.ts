@@ -126,7 +126,7 @@ export async function readText(
     bytes > ANNOUNCED_BYTES && process.stderr.write(`${stage} ${bytesText(bytes)} of training data\n`);
   announce('reading');
   let corpus = await openJobCorpus(asked, files, options, validation);
-  if (isNew && !isSource) await refuseUnlearnedLabels(asked, corpus.training.files);
+  if (isNew) await refuseUnlearnedLabels(asked, corpus.training.files);
   const notices = isNew ? [...textNotices(asked, corpus, options), ...(await answerNotices(asked, corpus.files))] : [];
   const made = existing ?? trainTokenizer(asked, [corpus.training]);
   if (given === undefined && asked.tokenizer.chatTemplate !== undefined) {

@@ -36,8 +36,8 @@ function textAndLabelOf(record: JsonObject): readonly [text: string, label: stri
 }
 
 /**
- * A label counts as metadata, and gets only the reader's notice, if the run file sets `data.packing`, if a new model is
- * pretrained on a Hub data set, or if some files have no labels.
+ * A label counts as metadata, and gets only the reader's notice, if the run file sets `data.packing`, or if a new model
+ * is pretrained on a Hub data set.
  *
  * @throws HelioError HELIO-1003 if the run would learn to continue texts that were given for their labels
  */
@@ -46,16 +46,17 @@ export async function refuseUnlearnedLabels(job: Job, files: readonly CorpusFile
   const isHub = named.some(isHubDataset);
   const isMetadata = job.draft?.written['data.packing'] !== undefined || (isHub && job.model.base === undefined);
   if (isMetadata || namedFieldsOf(job.data) !== undefined) return;
-  let found: ReturnType<typeof textAndLabelOf>;
   for (const file of files) {
-    found = textAndLabelOf(await firstRecordOf(file));
-    if (found === undefined) return;
+    const found = textAndLabelOf(await firstRecordOf(file));
+    if (found !== undefined) throw labelRefusal(isHub ? named[0]! : file.name, found, isHub);
   }
-  const [text, label] = found!;
+}
+
+function labelRefusal(name: string, [text, label]: readonly [string, string], isHub: boolean): DataError {
   const download = isHub ? ' To get local files: hf download --repo-type dataset OWNER/NAME --local-dir FOLDER.' : '';
-  throw new DataError(
+  return new DataError(
     'HELIO-1003',
-    `${isHub ? named[0] : files[0]!.name} has texts with labels, and a language model would not learn ${shownName(label)}.`,
+    `${name} has texts with labels, and a language model would not learn ${shownName(label)}.`,
     (keys) => labelRemedy(text, label)(keys) + download,
   );
 }

@@ -17,7 +17,8 @@ export function sharedJob(job: Job): Job {
   // Islands get the template with the tokenizer's files, and released islands reject the key.
   const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
   // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers, and publishes.
-  const { market: _market, tasks: _tasks, reportTo: _reportTo, publish: _publish, draft: _draft, ...shared } = job;
+  const { market: _market, tasks: _tasks, reportTo: _reportTo, publish, draft: _draft, ...others } = job;
+  const shared = { ...others, ...(publish?.toIslands === true && { publish: { toIslands: true } }) };
   const { prompt: _prompt, chat: _chat, ...sample } = job.sample;
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;

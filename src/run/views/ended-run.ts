@@ -110,7 +110,7 @@ async function unlessOutdated(
   history: StoredHistory | undefined,
 ): Promise<EndedSummary | undefined> {
   const [phase] = (await history?.records({ kinds: ['phase'], most: 1 })) ?? [];
-  const [merge] = (await history?.records({ kinds: ['merge'], most: 1 })) ?? [];
+  const [merge] = (await history?.records({ kinds: ['merge', 'rollback'], most: 1 })) ?? [];
   const isUnfinished = phase?.record.kind === 'phase' && !isOver(phase.record.phase);
   const isFurther = merge?.record.kind === 'merge' && merge.record.runStep > (summary?.steps ?? 0);
   return isUnfinished && isFurther ? undefined : summary;

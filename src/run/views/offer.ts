@@ -3,7 +3,7 @@ import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
 import { readInvitation, revokedInvitation } from '../../protocol/invitation.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
-import { unitOf } from '../../protocol/run-file/job.ts';
+import { handsOver, unitOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
@@ -45,8 +45,12 @@ export async function offerOf(source: RunSource, invitation: string | undefined,
     modelBytes: 4 * parameters,
     dataBytes: job.batch * ROW_BYTES,
     mergeBytes: mergeBytes(job, parameters),
+    ...(handsOver(job) && { backupBytes: MAX_STATE_BYTES_PER_PARAMETER * parameters }),
   };
 }
+
+/** AdamW keeps two float32 values. */
+const MAX_STATE_BYTES_PER_PARAMETER = 8;
 
 /** A browser tab cannot answer a federated query, because it has no tables. */
 const NEEDS_TABLE =

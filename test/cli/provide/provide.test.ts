@@ -149,7 +149,7 @@ it('the day chart has 48 columns and marks solar power, training and the current
   const lines = dayChart('today', slots, 'Europe/Berlin', midnight + 12.2 * 3_600_000, false);
   expect(Math.max(...lines.map((line) => [...line].length))).toBeLessThanOrEqual(80);
   const trains = lines.find((line) => line.includes('trains'))!.slice(9);
-  expect(trains).toMatch(/^·{12,18}[░▒█]+·{4,12}$/);
+  expect(trains).toMatch(/^·{18,22}[░▒█]+·{12,16}$/);
   expect(lines.at(-1)!.indexOf('▲') - 9).toBe(24);
 });
 

@@ -95,7 +95,10 @@ it.each<[Flags, RegExp]>([
 it('waits for the battery of a home in Munich that has no meter', async () => {
   const previewWith = async (battery: string, month: number) => {
     const answers = await askAll({ town: 'Munich', roof: '8.4kW', battery, mode: 'sun' }, undefined);
-    return previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2027, month, 2, 20), false);
+    const site = parseSite(siteText(answers), 'site.yaml');
+    // The margin alone would end all winter training.
+    const policy = { ...site.policy, unmeteredMarginPercent: 0 };
+    return previewOf({ ...site, policy }, {}, Date.UTC(2027, month, 2, 20), false);
   };
   expect((await previewWith('none', 0)).json.today.trainedHours).toBeGreaterThan(4);
   expect((await previewWith('10kWh', 0)).json.today.whyNot).toMatch(

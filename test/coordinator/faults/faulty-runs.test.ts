@@ -156,7 +156,8 @@ describe('one volunteer of a public run', () => {
 
   it('gets a warning and both models if the host finds its last steps a little worse', async () => {
     const volunteers = [sound('ada', between(0, 40)), faulty({ upload: -0.5, evaluates: false }, between(40))];
-    const { warning, isEarlier, weights, earlierModel } = await run(PUBLIC, volunteers);
+    const keepsLast = { ...PUBLIC, keys: { ...PUBLIC.keys, checkpoints: { keepBest: false } } };
+    const { warning, isEarlier, weights, earlierModel } = await run(keepsLast, volunteers);
     const [earlier, last] = [earlierModel!, weights].map((each) =>
       evaluate(each, volunteers[0]!.heldOut!).loss.toPrecision(3),
     );

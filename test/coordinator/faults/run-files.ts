@@ -36,7 +36,7 @@ for (const [name, own] of Object.entries({ table: rows.slice(300), reference: ro
 const WEIGHTS = path.join(FOLDER, 'initial.safetensors');
 writeSafetensors(WEIGHTS, new Map([['weights', inMemory([PARAMETERS], initialWeights())]]));
 
-/** The islands of the simulation do not quantize, and take rounds of one length. */
+/** The islands of the simulation do not quantize, and take rounds of one length. Sites mask only if `keys` say so. */
 function textOf({ kind, isOwnLoop, islands, keys = {} }: RunFile): string {
   const isFederated = kind === 'federated';
   const table = { table: 'table.csv', target: 'label', numericEncoding: 'standard', private: isFederated };
@@ -45,7 +45,7 @@ function textOf({ kind, isOwnLoop, islands, keys = {} }: RunFile): string {
     ...(isOwnLoop ? {} : { data: table }),
     outer: {
       innerSteps: INNER_STEPS,
-      ...(isFederated ? { strategy: 'fedavg' } : { upCodec: 'f32', downCodec: 'f32' }),
+      ...(isFederated ? { strategy: 'fedavg', secureAggregation: false } : { upCodec: 'f32', downCodec: 'f32' }),
     },
     stop: isOwnLoop || isFederated ? { steps: STEPS } : { totalSteps: STEPS * islands },
     ...(kind === 'public' && { publish: { page: {} } }),

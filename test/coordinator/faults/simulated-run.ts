@@ -6,6 +6,8 @@ import { stepsUntilDue } from '../../../src/coordinator/core/schedule/schedule.t
 import { isOver, type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { learningRateAt } from '../../../src/model-layout/layout.ts';
+import { scoreVector } from '../../../src/model-metrics/score-vector.ts';
+import { maskScores } from '../../../src/privacy/secure-sum/scores.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { type Random, seededRandom } from '../../../src/util/random.ts';
 import { deliver } from './delivery.ts';
@@ -295,7 +297,10 @@ export class SimulatedRun {
       for (const part of message.parts)
         process.inbox.push(() => {
           const answer = this.#validate(process, weights, part, message.of);
-          return { kind: 'evaluated', island, evaluation: message.evaluation, part, ...answer };
+          // Without other sites in the sum, the scores are encoded, but not masked.
+          const scores = scoreVector({ ...answer, correct: answer.correct ?? undefined });
+          const masked = message.sum && maskScores(scores, '', { ...message.sum, sites: [] }, undefined as never, 0);
+          return { kind: 'evaluated', island, evaluation: message.evaluation, part, ...answer, masked };
         });
     if (message.kind === 'pull') process.inbox.push(() => this.#upload(process, weights, message.version));
   }

@@ -196,7 +196,8 @@ it('frees the earlier model of version 0.6.0 with the next baseline', async () =
 
 it('says when an island that has left measured its rise', async () => {
   const bump = sound('cy', { ...between(0, 20), fault: { reports: (_, last) => 1.03 * last }, faultyS: [17, 20] });
-  const outcome = await run(PRIVATE, [sound('ada'), sound('ben'), bump]);
+  const keepsLast = { ...PRIVATE, keys: { ...PRIVATE.keys, checkpoints: { keepBest: false } } };
+  const outcome = await run(keepsLast, [sound('ada'), sound('ben'), bump]);
   const { runStep } = recordsOf(outcome, 'evaluation').findLast(({ second }) => second < 20)!;
   expect(outcome.warning).toMatch(new RegExp(`at cy \\(\\S+ → \\S+, last measured at step ${runStep}\\)`));
 });

@@ -24,6 +24,8 @@ const siteWith = (change: Partial<SiteFile> = {}): Site =>
     battery: batteryOf(10_000),
     machine: { trainW: 450 },
     ...change,
+    // The margin has its own tests. These show what remains without it.
+    policy: { unmeteredMarginPercent: 0, ...change.policy },
   });
 
 const spansOf = (site: Site, dayMs: number) => simulateSite(site, dayMs, dayMs + DAY_MS).spans;
@@ -55,6 +57,26 @@ function trueShare(
   };
   return (importWh(450) - importWh(0)) / ((450 * (span.untilMs - span.fromMs)) / HOUR_MS);
 }
+
+describe('the default margin of a home without a meter', () => {
+  const homeWith = (unmeteredMarginPercent: number | undefined) =>
+    siteWith({ battery: undefined, policy: { unmeteredMarginPercent } });
+
+  it('keeps the grid share under 10 % on a day that is duller and busier than assumed', () => {
+    const [careful, bold] = [undefined, 0].map((margin) => {
+      const site = homeWith(margin);
+      return trueShare(site, spansOf(site, JUNE)[0]!, 0.45, 900);
+    });
+    expect(careful).toBeLessThan(0.1);
+    expect(bold).toBeGreaterThan(0.1);
+  });
+
+  it('does not apply with a grid meter', () => {
+    const metered = (site: Site) =>
+      spansOf({ ...site, meters: siteWith({ meters: [{ template: 'evcc' }] }).meters }, JUNE);
+    expect(metered(homeWith(undefined))).toEqual(metered(homeWith(0)));
+  });
+});
 
 describe('a battery without a meter', () => {
   function decisionAt(site: Site, nowMs: number) {

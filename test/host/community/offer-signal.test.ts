@@ -115,7 +115,7 @@ it("waits for the sun of a home without a meter, and quotes the forecast's error
 
 it("offers the intensity that follows from the grid share on an unmetered home's page", () => {
   const location = { latitudeDeg: 48, longitudeDeg: 0, timeZone: 'UTC' };
-  const site = siteSchema.parse({ location, solar: SOLAR, policy: { mode: 'sun' } });
+  const site = siteSchema.parse({ location, solar: SOLAR, policy: { mode: 'sun', unmeteredMarginPercent: 0 } });
   const midnightMs = Date.UTC(2027, 2, 20);
   const { mid } = forecastToday(site, midnightMs)!.gridShare as { readonly mid: number };
   const machine = { tokensPerS: 1, accelerator: null, region: null, uplinkMbitPerS: null, attributes: {} };

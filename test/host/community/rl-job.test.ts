@@ -22,8 +22,10 @@ it("trains reinforcement learning on two machines, pays both, and uses the opera
   const file = JSON.stringify({
     ...{ model: { layers: 1, width: 8, heads: 1 }, tokenizer: { vocabularySize: 257 }, data: 'prompts.jsonl' },
     ...{ rl: { reward: 'regex', groupSize: 4, maxTokens: 4 }, batch: 8, context: 16 },
-    ...{ islands: 2, stop: { steps: 3 }, sample: { tokens: 1 } },
+    ...{ islands: 2, stop: { steps: 3 }, sample: { tokens: 1 }, market: { allowUnverified: true } },
   });
+  const undecided = JSON.stringify({ ...JSON.parse(file), market: undefined });
+  await expect(alice.submit({ file: undecided, budget: '400' })).rejects.toThrow('paid for work that is not checked');
   const job = await alice.until((await alice.submit({ file, budget: '400' })).id);
 
   expect(job).toMatchObject({ state: 'succeeded', step: 3, hasModel: true });

@@ -117,7 +117,8 @@ export async function startCommunity(
       hostOptions(runs, {
         port,
         waitsForIslands: true,
-        community: { isFree: false, operator: null, maxJobs: 8, ...settings },
+        // A restart keeps the stored choice of providers.
+        community: { isFree: false, operator: null, maxJobs: 8, ...(port === 0 && { providers: 'open' }), ...settings },
         emit: (_, line) => void (line.kind === 'fault' && faults.push(`${line.place}: ${line.what}`)),
         ...change,
       }),

@@ -143,11 +143,10 @@ it('gives the same answer with the fields that clients add by default', async ()
     expect((await client.chat.completions.create({ model, ...QUESTION, ...more })).choices).toMatchObject([
       { message: { content } },
     ]);
-  // Open WebUI streams, and offers its tools to every model. This one's template has no place for them.
-  const stream = client.chat.completions.stream({ model, ...QUESTION, tools: [...TOOLS] });
-  expect(await stream.finalChatCompletion()).toMatchObject({
-    choices: [{ message: { content } }],
-    warnings: [expect.stringContaining('The tools were left out')],
+  // This model's template has no place for tools.
+  await expect(client.chat.completions.create({ model, ...QUESTION, tools: [...TOOLS] })).rejects.toMatchObject({
+    status: 400,
+    message: expect.stringContaining('cannot use the tools'),
   });
 });
 

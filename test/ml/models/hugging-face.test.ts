@@ -146,12 +146,7 @@ describe('an invalid model folder', () => {
   });
 
   it.each([
-    [
-      'an unknown architecture',
-      'model_type',
-      'bert',
-      /model_type is "bert", but a base must be a causal language model/,
-    ],
+    ['an unknown architecture', 'model_type', 'bert', /model_type is "bert", but this needs a causal language model/],
     ['a negative size', 'n_layer', -3, /n_layer is -3, but must be a whole number from 1 to 1024/],
     ['a missing untied head', 'tie_word_embeddings', false, /lm_head\.weight is missing/],
     ['too many layers', 'n_layer', 2e9, /n_layer is 2000000000, but must be a whole number from 1 to 1024/],

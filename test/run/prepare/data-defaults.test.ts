@@ -258,13 +258,13 @@ it('an adapter names its base after that earlier run of the same name is renamed
   expect(readRunFile(path.join(runs, 'again/run.yaml')).job.model.base).toBe('../again-2/adapter');
 });
 
-it('reports rows of a TSV file that a stray quote has joined', async () => {
+it('refuses a TSV file whose rows a stray quote has joined', async () => {
   const prompts = new Map([
     [3, '"Open'],
     [6, 'Size 5"'],
   ]);
   writeFileSync(path.join(folder, 'a.tsv'), `prompt\tcompletion\n${lines((i) => `${prompts.get(i) ?? i}\t sun`)}`);
-  expect((await prepare({ data: 'a.tsv' })).notices.join()).toContain('a.tsv:5: a quoted cell spans lines');
+  await expect(prepare({ data: 'a.tsv' })).rejects.toThrow('begins in line 5 contains 3 more lines');
 });
 
 it('a run that has begun keeps its settings', async () => {

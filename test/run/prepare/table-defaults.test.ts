@@ -119,16 +119,10 @@ it('encodes a number as in equation 1 of Gorishniy et al., and bounds outliers',
   expect(encode(1e300).features[0]).toBeCloseTo(3);
 });
 
-it.each([
-  { isOpen: true, source: DATA, hasBins: false },
-  { isOpen: false, source: DATA, hasBins: true },
-  { isOpen: true, source: DATA.replace(' }', ', numericEncoding: quantile-bins }'), hasBins: true },
-])('has no bins by default if invited islands may read their own tables: %o', async ({ isOpen, source, hasBins }) => {
+it('a hosted table has the same bins as one on this machine', async () => {
   const file = path.join(folder, 'open.yaml');
-  writeFileSync(file, source);
-  const opened = await openRun({ kind: 'file', file, runs: path.join(folder, 'runs') }, undefined, isOpen);
+  writeFileSync(file, DATA);
+  const opened = await openRun({ kind: 'file', file, runs: path.join(folder, 'runs') });
   opened.unlock();
-  const { preparation, notices } = (opened as OpenedRun).prepared;
-  expect(JSON.stringify(preparation).includes('piecewise')).toBe(hasBins);
-  expect(notices.some((notice) => notice.includes('islands of every version'))).toBe(!hasBins);
+  expect(JSON.stringify((opened as OpenedRun).prepared.preparation)).toContain('piecewise');
 });

@@ -1,5 +1,6 @@
 import type { Problem } from '../../../src/api-schemas/access.ts';
 import type { RunCommand } from '../../../src/api-schemas/commands.ts';
+import { mayReplaceOperator } from './operator-mark.ts';
 import { afterExit, saved, savedResponse } from './saved.ts';
 
 export type { Problem };
@@ -60,8 +61,11 @@ export const hasSignInFailed = (): boolean => signInError !== undefined;
  * one, later requests throw the link's error.
  */
 export async function signIn(code: string): Promise<void> {
+  if (!mayReplaceOperator()) return;
   try {
     await send('/v1/session', { code });
+    // An unsent form belongs to the earlier visitor.
+    sessionStorage.clear();
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     signInError = error;

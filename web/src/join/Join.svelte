@@ -168,7 +168,7 @@
       </div>
       <div>
         <dt>What it downloads</dt>
-        <dd>About {bytes(totalBytes(offer, engine?.downloadBytes ?? 0))} to start, then {bytes(offer.mergeBytes)} up and down for each merge.</dd>
+        <dd>About {bytes(totalBytes(offer, engine?.downloadBytes ?? 0))} to start, then {bytes(offer.mergeBytes)} up and down for each merge.{#if offer.backupBytes}{' '}Each merge may also upload up to {bytes(offer.backupBytes)} of optimizer state, as a backup.{/if}</dd>
       </div>
       <div>
         <dt>What leaves your device</dt>

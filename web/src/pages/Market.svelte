@@ -124,10 +124,12 @@
           </thead>
           <tbody>
             {#each offers.data ?? [] as { provider, offer, freeIslands, tokensPerS, perMTokensMicro, leases } (provider)}
+              <!-- The token price follows the speed that earlier leases were billed at, so the shown speed does too. -->
+              {const speed = $derived(perMTokensMicro ? (1e6 * offer.perHourMicro) / (3_600 * perMTokensMicro) : tokensPerS)}
               <tr>
                 <td>{offer.name}{#if offer.region !== null}{' '}<span class="muted">{offer.region}</span>{/if}<br /><span class="small muted">{hardwareText(offer)}</span></td>
                 <td class="number">{integer(freeIslands)} of {integer(offer.islands)}</td>
-                <td class="number wide-only">{tokensPerS === null ? '–' : compact(Math.round(tokensPerS))}</td>
+                <td class="number wide-only">{speed === null ? '–' : speed < 10 ? Number(speed.toPrecision(2)) : compact(Math.round(speed))}</td>
                 <td class="number">{price(offer.perHourMicro)}</td>
                 <td class="number">{price(perMTokensMicro)}</td>
                 <td class="number wide-only">{integer(offer.gPerKWh)}</td>

@@ -47,12 +47,12 @@ class Options:
     # Whether the loop trains with DP-SGD, so that `Trainer.noisy_steps` accounts for its updates.
     adds_noise: bool = False
     requires_masking: bool = False
-    # The owner's consent to send a federation updates that neither masks nor noise protect.
-    allows_unmasked: bool = False
     # Whether the trainer reads the host's data at any position (`Trainer.follow_ranges`).
     follows_ranges: bool = False
     # The number of ranks that can own slices.
     ranks: int = 1
+    # The owner's consent to send a federation updates that neither masks nor noise protect.
+    allows_unmasked: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,9 @@ def scores_of(folder: Path, data: Any) -> dict[str, float]:
     """The scores of `heliotrope eval`, named as a Trainer names them."""
     given = data if isinstance(data, list | tuple) else [data]
     with tempfile.TemporaryDirectory(prefix="heliotrope-") as scratch:
-        is_path = [isinstance(each, os.PathLike) or (each is data and isinstance(each, str)) for each in given]
+        is_path = [
+            isinstance(each, os.PathLike) or (each is data and isinstance(each, str)) for each in given
+        ]
         if given and all(is_path):
             places = [os.path.expanduser(each) for each in given]
         else:

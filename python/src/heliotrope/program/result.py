@@ -156,7 +156,7 @@ class Result(os.PathLike[str]):
         return {name: value for name, value in metrics.items() if value is not None}
 
     def evaluate(self, eval_dataset: Any = None) -> dict[str, float]:
-        """`eval_loss`, and any `eval_accuracy`, on records or files. Default: the run's final loss."""
+        """`eval_loss` on data; default: the run's."""
         if eval_dataset is not None:
             return scores_of(self.folder, eval_dataset)
         return {name: value for name, value in self.metrics.items() if name in ("eval_loss", "epoch")}
@@ -217,11 +217,7 @@ class Result(os.PathLike[str]):
 
 
 def load(run: PathName, *, runs: PathName | None = None) -> Result:
-    """The result of an earlier run.
-
-    :param run: its name or folder
-    :raises HelioError: if there is no such run
-    """
+    """An earlier run, by name or folder."""
     places = (Path(run).expanduser().absolute(), runs_folder(runs) / run)
     folder = next((each for each in places if (each / "summary.json").is_file()), None)
     if folder is None:

@@ -74,23 +74,21 @@ def join(
     :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` evaluates the model, which then holds the
         global parameters, on the held-out batches whose index modulo `of` is `part`. None leaves this to
         other islands.
-    :param site: site file with the owner's energy policy
-    :param state: folder for the island's key and receipts; defaults to HELIOTROPE_STATE, then the user's
-        state folder
-    :param reconnect_timeout_s: how long to retry an unreachable coordinator; defaults to one hour
+    :param site: the owner's site file
+    :param state: folder for the island's key and receipts; default: HELIOTROPE_STATE, or the user's
+    :param reconnect_timeout_s: how long to retry an unreachable coordinator; default: one hour
     :param step_timeout_s: timeout for one training step, on every rank
-    :param local_statistics: keep batch norm running statistics local instead of averaging them across islands
+    :param local_statistics: do not average batch norm statistics across islands
     :param trainable_later: frozen parameters that will be unfrozen, and so are exchanged from the start. Each
         entry is a parameter name, a module name, or a pattern with `*`.
     :param merged_buffers: other buffers that training changes, to average across islands
     :param local_buffers: buffers that may differ between islands; the saved model has their initial values
-    :param examples: the number of local training examples, for `outer.weightByExamples`
+    :param examples: the local training examples, for `outer.weightByExamples`
     :param data: the training data's file or folder, which identifies it in the privacy ledger. All loops
         without it share one total.
     :param privacy_engine: the loop's Opacus `PrivacyEngine`, whose steps the ledger records
-    :param require_secure_aggregation: refuse a run that does not mask updates
-    :param allow_unmasked: agree to a federation (a FedAvg strategy, or any run with `data`) that neither masks
-        updates nor adds noise
+    :param require_secure_aggregation: refuse a run without masks
+    :param allow_unmasked: agree to a federation without masks or noise
     :param quiet: print only errors
     :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined

@@ -1,10 +1,12 @@
 /** The per-feature rule lists that preceded the table of feature combinations (src/combinations). */
+
 import type { FeatureId } from '../src/combinations/features.ts';
 import { asSentence, involves, refusalError, refusalIn, refusalsOf } from '../src/combinations/lookup.ts';
-import { personalRequirements, samplingLimits, scaffoldRequirements } from '../src/config/checks/federated-checks.ts';
+import { personalRequirements, scaffoldRequirements } from '../src/config/checks/federated-checks.ts';
 import { muonRequirements } from '../src/config/checks/outer-checks.ts';
 import type { Rule } from '../src/config/checks/rule.ts';
 import { parseRunFile, resolveJob } from '../src/config/run-file.ts';
+import { samplingLimits } from '../src/config/site-limits.ts';
 import type { OuterSettings } from '../src/outer/settings.ts';
 import type { Job } from '../src/protocol/run-file/run-file.ts';
 

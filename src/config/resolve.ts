@@ -13,13 +13,13 @@ import { classifierFederationDefaults } from './defaults/classifier-federation.t
 import type { Facts } from './defaults/facts.ts';
 import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
-import { committeeDefaults, mayMask, worksMasked } from './defaults/masking-defaults.ts';
 import { mergingOf } from './defaults/outer-defaults.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { intervalsInMerges, scheduleInSteps } from './defaults/step-units.ts';
 import { isMapping, type Mapping, withTableDefaults } from './defaults/table-defaults.ts';
 import { tableSizeDefaults } from './defaults/table-size-defaults.ts';
 import { sequenceDefaults, validationDefaults } from './defaults/validation-defaults.ts';
+import { committeeDefaults, mayMask, worksMasked } from './masking-defaults.ts';
 
 export interface ExplainedDefault {
   /** Dotted, such as `inner.optimizer`. */

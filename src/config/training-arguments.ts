@@ -480,7 +480,7 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
   },
   { name: 'data_collator', note: OWN_LOOP, rule: { why: NEEDS_LOOP } },
   { name: 'text_column', key: 'data.text', note: "It names a classifier's input." },
-  { name: 'label_column', key: 'data.target', note: "It names a classifier's label." },
+  ...['label_column', 'target'].map((name) => ({ name, key: 'data.target', note: 'It names the column to predict.' })),
   { name: 'early_stopping_patience', key: 'stop.patience', rule: SAME },
   { name: 'reward_funcs', key: 'rl.reward', note: 'A reward is built in, or is a program.' },
   { name: 'num_clients', key: 'islands', rule: SAME },

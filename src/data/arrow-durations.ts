@@ -4,7 +4,7 @@
  * Apache Arrow's `format` folder, which define the numbers below.
  */
 
-import type { TimeUnit } from './tables/layout.ts';
+export type TimeUnit = 's' | 'ms' | 'us' | 'ns';
 
 const FIELD_NUMBERS = { header: 2, fields: 1, name: 0, typeTag: 2, type: 3, unit: 0 } as const;
 const DURATION_TAG = 18;

@@ -12,10 +12,10 @@ import {
 } from 'hyparquet';
 import { orUndefined } from '../util/attempt.ts';
 import { lazyPackage } from '../util/lazy-package.ts';
+import type { TimeUnit } from './arrow-durations.ts';
 import { durationUnits } from './arrow-durations.ts';
 import { DataError } from './data-keys.ts';
 import { JSON_PARSERS, rowJson } from './parquet-json.ts';
-import type { TimeUnit } from './tables/layout.ts';
 
 /** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
 

@@ -134,6 +134,13 @@ export function parseNumbers(cells: readonly unknown[], options: NumberOptions):
 /** The remedy that needs no setting, which a finished run no longer reads. */
 const UNAMBIGUOUS = 'the table with commas between its cells, decimal points and no thousands separators';
 
+/** Whether whole numbers are one repeated cap or sentinel, or lie among the decimals and far below their thousands. */
+function fitAsDecimals(decimals: readonly number[], wholes: readonly number[]): boolean {
+  if (wholes.length > 1 && new Set(wholes).size === 1) return true;
+  const [min, max] = [decimals.reduce((a, b) => Math.min(a, b)), decimals.reduce((a, b) => Math.max(a, b))];
+  return wholes.every((whole) => whole >= min / 2 && whole <= Math.min(2 * max, 100 * min));
+}
+
 /** The decimal mark of a column in which every cell is ambiguous. */
 function inferMark(
   cells: readonly unknown[],
@@ -162,8 +169,12 @@ function inferMark(
     !all.some((digits) => /^\d{4,}$/.test(digits));
   const fileMark = table?.decimalMark;
   const isStandard = table?.separator !== ';' && written === '.' && fileMark !== ',';
+  const isOpen = isStrict === true && looksGrouped && fileMark === undefined;
+  const decimals = ambiguous.map((i) => Math.abs(numberReadings(cells[i])![written]));
+  if (isOpen && !isMixed && fitAsDecimals(decimals, all.filter((d) => /^[1-9]\d{0,2}$/.test(d)).map(Number)))
+    return assume(written);
   // If the column mixes decimal points and commas, the file's usual mark cannot resolve an ambiguous cell.
-  if (!isMixed && !(isStrict && isStandard && looksGrouped && fileMark === undefined)) {
+  if (!isMixed && !isOpen) {
     if (isStandard) return looksGrouped ? assume('.') : '.';
     if (looksGrouped) return fileMark === other ? other : assume(fileMark ?? other);
     if (fileMark !== undefined) return fileMark === written ? written : assume(other);
@@ -174,6 +185,6 @@ function inferMark(
     `in column ${column}, ${quoted(example)} can be ${readings[written]} or ${readings[other]}`,
     setting === undefined
       ? `Save ${UNAMBIGUOUS}.`
-      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}. Or save ${UNAMBIGUOUS}.`,
+      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}. Or write every number with the same decimals, and no thousands separators.`,
   );
 }

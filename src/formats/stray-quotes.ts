@@ -10,6 +10,8 @@ interface Row {
 
 /** Unlike tabs, commas and semicolons occur in prose, so a few of them line up like rows by chance. */
 const MIN_ALIGNED_SEPARATORS = 8;
+/** Comments and short rows may lie between the quotes too. */
+const MIN_ROW_SHARE = 0.8;
 const SAMPLE_ROWS = 2_000;
 /** A longer cell is no label. */
 const MAX_LABEL_LENGTH = 40;
@@ -17,12 +19,13 @@ const MAX_LABEL_LENGTH = 40;
 const isMultiline = (cell: string): boolean => cell.includes('\n');
 const isNumber = (cell: string): boolean => /^[-+]?[\d.,:/ T-]*\d$/.test(cell);
 
-/** The rows that a record would be without its quotes; none unless each of its lines has a row's number of cells. */
+/** The rows that a record would be without its quotes; none unless most of its lines have a row's number of cells. */
 function linesAsRows({ cells }: Row, separator: string): readonly (readonly string[])[] {
   if (cells.length < 2 || !cells.some(isMultiline)) return [];
   const lines = cells.join(separator).split('\n');
   const rows = lines.filter((line) => line !== '').map((line) => line.split(separator).map((cell) => cell.trim()));
-  return rows.length > 1 && rows.every(({ length }) => length === cells.length) ? rows : [];
+  const whole = rows.filter(({ length }) => length === cells.length);
+  return whole.length > 1 && whole.length >= MIN_ROW_SHARE * rows.length ? whole : [];
 }
 
 /** Tells the values of a column of numbers or labels from prose. Undefined for any other column. */
@@ -53,7 +56,9 @@ export function refuseStrayQuotes(rows: readonly Row[], separator: string, sourc
       if (test === undefined || isMultiline(row.cells[i]!) || filled.length < 2) return [];
       return 2 * filled.filter(test).length > filled.length;
     });
-    const isAligned = separator === '\t' || (inside.length - 1) * (length - 1) >= MIN_ALIGNED_SEPARATORS;
+    // Indented code has tabs too, but nothing before them.
+    const hasTabbedCells = separator === '\t' && inside.every(([first]) => first !== '');
+    const isAligned = hasTabbedCells || (inside.length - 1) * (length - 1) >= MIN_ALIGNED_SEPARATORS;
     if (fits.length === 0 ? !isAligned : 2 * fits.filter(Boolean).length <= fits.length) continue;
     throw unreadable(
       source,

@@ -15,6 +15,8 @@ const PATTERNS = {
   // libjpeg fills in missing pixels with gray, and only warns.
   libjpeg: { 'lost-pixels': /premature end|bad huffman|bad arithmetic|instead of RST/i },
   'node-postgres': { 'authentication-or-tls': /SASL|SSL|password|certificate/i },
+  'postgres-tls': { refused: /does not support SSL|pg_hba\.conf/ },
+  'postgres-advice': { tls: /certificate|encryption|SSL/ },
   hub: { 'invalid-token': /^Invalid credentials/, 'storage-full': /storage (limit|quota|space|patterns)/i },
   uv: { 'disk-full': /No space left|not enough space|quota exceeded/i },
   python: { 'missing-dll': /WinError (126|1114)/ },

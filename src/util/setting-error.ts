@@ -17,3 +17,12 @@ export class ModelSettingError extends SettingError {
     super(keys, what, remedy, 'HELIO-1002');
   }
 }
+
+/** A rule against conflicting settings: whether it is violated, the problem and the remedy. */
+export interface Rule {
+  readonly broken: boolean;
+  /** The run-file keys whose line the error may name, the most relevant first. */
+  readonly keys?: readonly string[];
+  readonly what: string;
+  readonly remedy: string;
+}

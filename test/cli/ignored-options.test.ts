@@ -20,8 +20,8 @@ const REVIEWED: Readonly<Record<string, string>> = {
   quickstart: 'sun community compare steps',
   init: 'out kind target model',
   chat: 'serve',
-  train: `${RUN_FLAGS} parent name verbose resume resumeSame checkOutputDir logEvery device engine dryRun on budget gpu minGpuMemory helpAll`,
-  serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands ${RUN_FLAGS} name`,
+  train: `${RUN_FLAGS} parent name verbose resume resumeSame checkOutputDir logEvery device engine dryRun on budget gpu minGpuMemory helpAll shareModel host announce`,
+  serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands ${RUN_FLAGS} name shareModel`,
   run: `${RUN_FLAGS} host name local budget deadline follow upload yes shareName`,
   login: 'showToken browser',
   community: `${ADDRESS} free operator maxJobs gridSources dataRoot store blobs peerAddress log parent credits addCredits storageGb

@@ -97,6 +97,19 @@ it.each<[string, (i: number) => unknown]>([
   expect(examples.names).toEqual([name, 'b']);
 });
 
+describe('three decimals beside a whole number', () => {
+  it.each([
+    ['x,y\n89.800,a\n90,b\n91.250,a', [89.8, 90, 91.25]],
+    ['x;y\n89,800;a\n90;b\n91,250;a', [89.8, 90, 91.25]],
+    ['x,y\n1.500,a\n-999,b\n2.250,a\n-999,b', [1.5, -999, 2.25, -999]],
+  ])('are read in %j', async (text, values) => expect((await read(text)).examples.features).toEqual(values));
+
+  it.each(['x,y\n89.800,a\n900,b', 'x;y\n89.800;a\n900;b', 'x,y\n1.200,a\n900,b\n950.000,a'])(
+    'are refused in %j, where they may be thousands',
+    (text) => expect(read(text)).rejects.toThrow(/can be .* or /),
+  );
+});
+
 describe("a file beside the host's table", () => {
   it.each([
     ['a;y\n1.200;p', 'a;y\n1.300,5;p\n900;q', 1200, /"1.200" is read as 1200, with the decimal mark of the run/],

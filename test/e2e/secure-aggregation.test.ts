@@ -172,11 +172,8 @@ describe('a federation of sites with private data', () => {
     expect(status, stderr).toBe(0);
     const { steps, validationLoss, accuracy, islandDetails } = JSON.parse(stdout) as Summary;
     expect(steps).toBe(300);
-    for (const { island, measured } of islandDetails) {
-      // The site that left was validated while it was connected.
-      expect(measured, island).toMatchObject({ last: { examples: 40 }, before: { examples: 40 } });
-      if (island !== 'west') expect(measured!.last.loss).toBeLessThan(measured!.before!.loss);
-    }
+    // The host sees no single site's score.
+    expect(islandDetails.map(({ measured }) => measured)).toEqual(names.map(() => undefined));
     // Each site validates on its own held-out records.
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! / 2);
     expect(accuracy!.after!).toBeGreaterThan(0.9);

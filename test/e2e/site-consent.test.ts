@@ -37,5 +37,6 @@ it('three sites need no consent, and the host learns only the sum of their score
     expect(status, stderr).toBe(0);
   await host.done;
   expect(summary()).toMatchObject({ validationLoss: { after: expect.any(Number) }, metrics: { examples: 30 } });
+  expect(summary().lossMeasuredBy.islands.toSorted()).toEqual(['a', 'b', 'c']);
   expect(JSON.stringify(summary().islandDetails)).not.toMatch(/"(validationLoss|accuracy)":\d/);
 });

@@ -37,3 +37,14 @@ it('two lines of prose with one comma each are one cell', () => {
   const text = `text,label\n${'Good,yes\nBad,no\n'.repeat(5)}"Well, it works\nmostly",yes\n`;
   expect(parseDelimited(text, { source }).rows).toHaveLength(11);
 });
+
+it('a comment between two stray quotes does not hide the lost rows', () => {
+  const rows = Array.from({ length: 20 }, (_, i) => `${i},${i === 3 || i === 15 ? '"' : 'fine'},no\n`);
+  const text = `x,note,y\n${rows.toSpliced(5, 0, '# batch 2\n').join('')}`;
+  expect(() => parseDelimited(text, { source })).toThrow('which would be lost');
+});
+
+it('code that is indented with a tab is one cell', () => {
+  const text = `label\ttext\n${'yes\t"def f(a):\n\treturn a"\n'.repeat(4)}`;
+  expect(parseDelimited(text, { source }).rows).toHaveLength(4);
+});

@@ -85,7 +85,7 @@ const KINDS: Readonly<Record<string, readonly [fields: object, told: RegExp]>> =
   'an earlier best step': [{ best: { step: 8, lastLoss: 0.9 } }, /from step 8/],
   'an earlier best step of two islands': [
     { islands: 2, best: { step: 8, lastLoss: 0.9 }, work: { steps: 44, plannedSteps: 44 } },
-    /44 steps.*from step 8 per island/,
+    /44 steps.*from step 16\)/,
   ],
   'a worse model': [{ validationLoss: { before: 1, after: 2 } }, /worse than the initial one/],
   'an unconfirmed loss': [

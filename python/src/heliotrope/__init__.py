@@ -22,8 +22,19 @@ if TYPE_CHECKING:
     from heliotrope.program.training import train
     from heliotrope.torch.island import Island, join
 
-__all__ = ["HelioError", "Host", "Island", "Job", "Result", "__version__"]
-__all__ += ["join", "load", "serve", "submit", "train"]
+__all__ = [
+    "HelioError",
+    "Host",
+    "Island",
+    "Job",
+    "Result",
+    "__version__",
+    "join",
+    "load",
+    "serve",
+    "submit",
+    "train",
+]
 
 _MODULE_OF = {
     **dict.fromkeys(("Island", "join"), "torch.island"),

@@ -204,6 +204,8 @@ def test_a_script_of_trl_with_a_loaded_model_runs(tmp_path: Path, monkeypatch: p
     row = torch.tensor([[*result.tokenizer(text).input_ids, result.tokenizer.eos_token_id]])
     expected = result.merge_and_unload()(row, labels=row).loss.item()
     assert again.evaluate([{"text": text}])["eval_loss"] == pytest.approx(expected, abs=1e-3)
+    with pytest.raises(HelioError, match="missing"):
+        again.evaluate("missing.jsonl")
     with pytest.raises(HelioError, match="There is no run"):
         heliotrope.load("other")
     model.save_pretrained("own")

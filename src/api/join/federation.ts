@@ -16,6 +16,7 @@ import type { Identity } from '../../protocol/identity.ts';
 import { EARLIER_MODEL, inEarlierModel } from '../../protocol/result.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyWarnings } from '../../report/site-warnings.ts';
+import { generatesText } from '../../run/checkpoints/checkpoint-card.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JoinOptions } from './options.ts';
@@ -140,7 +141,10 @@ export async function saveResult(
     const files = await fetchResult({ ...options, patienceS: RESULT_TIMEOUT_S });
     if (files.includes('answer.json')) say(`the answer is in ${out}`);
     else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
-    if (files.includes('preparation.json')) say(`to use it: heliotrope predict ${out} --data NEW_DATA`);
+    if (files.includes('preparation.json'))
+      say(
+        `to use it: heliotrope ${generatesText(out, storedJobOf(out)) ? `sample ${out}` : `predict ${out} --data NEW_DATA`}`,
+      );
     if (files.includes(inEarlierModel('run.yaml'))) say(`an earlier model is in ${path.join(out, EARLIER_MODEL)}`);
     return out;
   } catch (error) {

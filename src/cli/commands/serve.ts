@@ -430,6 +430,8 @@ function show(
           : count(line.islands, 'island');
     display.say(`folder ${path.relative('', line.folder) || '.'}; waiting for ${awaited}. To join:`);
     display.say(joinCommand(isExternal, line.invitation));
+    if (line.kind === 'serving' && !isExternal && line.isPrivate && line.islands < 3)
+      display.say('masks need three sites: unless the run adds noise, each site must agree with --allow-unmasked');
     if (line.kind === 'serving' && !isExternal && !line.isPrivate)
       display.say('this host does not train: to let it, run that command here too, or use `heliotrope train --host`');
     if (isLoopback(options.host) && options.announce === undefined)

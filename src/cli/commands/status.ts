@@ -95,7 +95,7 @@ export async function status(
   const isShared = readHosting(folder)?.copy !== undefined;
   // A paused run has a host, but no coordinator.
   const hosted = await askAboutRun<Run>(folder).catch(() => undefined);
-  if (hosted?.standing.reason === 'paused-by-operator') return show(hosted, context);
+  if (hosted?.state === 'suspended' && hosted.standing.reason === 'paused-by-operator') return show(hosted, context);
   const now = await askCoordinator<Status>(folder, 'GET', '/v1/status').catch((error: unknown) => {
     // If no host is serving the run, fall back to its report.
     if (isAbsent(error) && mergeWorkers !== undefined) return undefined;

@@ -1,16 +1,14 @@
 import { dueStepOf } from '../../coordinator/core/schedule/schedule.ts';
-import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { mayDifferInCodec } from '../../outer/up-codecs.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import { HelioError } from '../../util/errors.ts';
+import { samplingLimits, secureRules } from '../site-limits.ts';
 import { checkCombinations } from './combination-checks.ts';
-import { personalRequirements, samplingLimits, scaffoldRequirements } from './federated-checks.ts';
+import { personalRequirements, scaffoldRequirements } from './federated-checks.ts';
 import { enforce, type Rule } from './rule.ts';
 import { stabilityNotices } from './stability-checks.ts';
 
@@ -120,46 +118,6 @@ export function checkOuter(job: Job): void {
     ...muonRequirements(job),
   ];
   enforce(rules);
-}
-
-const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
-  const weights = [1, ...Object.values(siteWeights)];
-  return Math.max(...weights) / Math.min(...weights);
-};
-
-/** The numbers of islands and the weights with which a masked sum hides each update. */
-export function secureRules(job: Job): readonly Rule[] {
-  const { outer, islands } = job;
-  const { secureAggregation, sampling, siteWeights } = outer;
-  const kind = runKindOf(job);
-  if (secureAggregation === undefined) return [];
-  const { minSites, committee } = secureAggregation;
-  const maxSites = committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES;
-  return [
-    {
-      broken: islands < minSites || (sampling === undefined && islands > maxSites),
-      keys: ['outer.secureAggregation'],
-      what: `outer.secureAggregation${committee === 'all' ? ' with committee all' : ''} needs ${minSites} to ${maxSites} islands, but there are ${islands}.`,
-      remedy:
-        islands < minSites
-          ? `Invite more sites, and set islands to at least ${minSites}.`
-          : islands <= MAX_SUM_SITES
-            ? 'Remove outer.secureAggregation.committee. A subset of the islands then holds the shares, and all islands check what is revealed.'
-            : 'Select a subset for each round with outer.sampling.',
-    },
-    {
-      broken: weightRatio(siteWeights) > MAX_WEIGHT_RATIO && sampling?.by !== 'weight',
-      keys: ['outer.siteWeights', 'outer.secureAggregation'],
-      what: `outer.siteWeights differ by a factor of up to ${Number(weightRatio(siteWeights).toPrecision(3))}, so outer.secureAggregation cannot hide a heavy site among light ones.`,
-      remedy: `Choose weights within a factor of ${MAX_WEIGHT_RATIO}. Sites that are not listed have weight 1.`,
-    },
-    {
-      broken: kind.name === 'external' && kind.tokensPerStep === undefined,
-      keys: ['outer.secureAggregation', 'model.tokensPerStep'],
-      what: "outer.secureAggregation needs an upper bound on an island's weight, but model.tokensPerStep is missing.",
-      remedy: 'Set it to the maximum number of tokens or examples per step.',
-    },
-  ];
 }
 
 function privacyRules({ outer }: Job): readonly Rule[] {

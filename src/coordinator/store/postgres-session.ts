@@ -42,7 +42,7 @@ export class PostgresSession {
     };
     if (mode !== 'prefer' && mode !== 'allow') return connect(mode);
     return connect('prefer').catch((error: unknown) =>
-      /does not support SSL|pg_hba\.conf/.test(String(error)) ? connect('disable') : Promise.reject(error),
+      foreignCode('postgres-tls', String(error)) === 'refused' ? connect('disable') : Promise.reject(error),
     );
   }
 

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { HelioError } from '../../util/errors.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { type Database, isHeld, type Row, type Transaction, type Value } from './database.ts';
 import { claim, type RunAssignment, type RunOwnership, release, renew, takeRun } from './fencing.ts';
 import type { PostgresSession } from './postgres-session.ts';
@@ -260,7 +261,7 @@ export function explainDatabase(error: unknown, place: string): HelioError {
   return new HelioError(
     'HELIO-3006',
     `The database ${place} cannot be used: ${messageOf(error)}.`,
-    /certificate|encryption|SSL/.test(messageOf(error))
+    foreignCode('postgres-advice', messageOf(error)) === 'tls'
       ? "Name the server's certificate authority in the URL: ?sslmode=verify-full&sslrootcert=FILE."
       : 'Check its address, name and password, and that it is running. Committed data is safe.',
     { cause: error },

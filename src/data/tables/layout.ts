@@ -1,4 +1,6 @@
-export type TimeUnit = 's' | 'ms' | 'us' | 'ns';
+import type { TimeUnit } from '../arrow-durations.ts';
+
+export type { TimeUnit };
 
 /** A column is numeric, or categorical and one-hot encoded. */
 export type Column =

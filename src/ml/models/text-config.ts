@@ -56,7 +56,7 @@ export function requireCausalModel({ file, json, modelType }: ConfigReader): voi
       file,
       json.is_encoder_decoder === true
         ? `${evidence}, and encoder-decoders are not supported`
-        : `${evidence}, but this needs a causal language model`,
+        : `${evidence}, but this needs a causal language model, not an encoder or encoder-decoder`,
       json.is_encoder_decoder === true ? OWN_LOOP : NEEDS_LABELS,
     );
 }

@@ -4,11 +4,11 @@ import { progressText } from '../../api-schemas/progress.ts';
 import { hubNameOf } from '../../hub/model.ts';
 import { readConfigFile } from '../../ml/models/config-file.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
+import { plannedStepsOf } from '../../outer/planned-steps.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
 import { markdownText } from '../../util/markdown.ts';
-import { plannedStepsOf } from '../views/work.ts';
 
 export interface CardFacts {
   readonly parameters: number;

@@ -1,8 +1,8 @@
+import type { Run as RunView } from '../../api-schemas/runs.ts';
 import type { Settlement } from '../../market/agents/tenant/settlement.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { BidView, LeaseView } from '../../market/server/schema.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { RunNow } from '../views/run-source.ts';
 
 /** How long a job waits for the bids of its other machines after one that it could not afford. */
 const CHEAPER_BID_MS = 60_000;
@@ -28,7 +28,7 @@ interface Plan {
 }
 
 interface Run {
-  now(): Pick<RunNow, 'runStep' | 'nextMergeStep' | 'tokensPerS' | 'merges'>;
+  now(): Pick<RunView, 'runStep' | 'nextMergeStep' | 'tokensPerS' | 'merges'>;
 }
 
 /** Stops a job before a round that its budget cannot pay, because the tenant is never charged more. */

@@ -1,5 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises';
 import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
+import type { Run } from '../../api-schemas/runs.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Transaction } from '../../coordinator/store/database.ts';
@@ -19,7 +20,6 @@ import { storedReceipts } from '../../run-folder/stores.ts';
 import { readSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { withoutRepeats } from '../../util/json-file.ts';
-import type { RunNow } from '../views/run-source.ts';
 import { bansAmong, storedBans } from './bans.ts';
 import { BudgetGuard } from './budget-guard.ts';
 import { invitationTo, islandsOfLease, isOutdated } from './invitations.ts';
@@ -44,7 +44,7 @@ export interface Coordinator {
   readonly database?: Transaction['query'] | undefined;
 }
 
-type Progress = Pick<RunNow, 'runStep' | 'nextMergeStep' | 'tokensPerS' | 'merges' | 'tokens'>;
+type Progress = Pick<Run, 'runStep' | 'nextMergeStep' | 'tokensPerS' | 'merges' | 'tokens'>;
 
 const BUDGET_CHECK_MS = 1_000;
 

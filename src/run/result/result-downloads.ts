@@ -12,6 +12,7 @@ import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import { Refused } from '../../listener/refused.ts';
 import { EARLIER_MODEL, RESULT_FILE, type ResultList, resultSigner } from '../../protocol/result.ts';
+import { offersResult } from '../../protocol/run-file/publish.ts';
 import { refuseChangedWeights } from '../../run-folder/model-checks.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -115,7 +116,7 @@ export class ResultDownloads {
         `The request is not signed for a run ${run} of this host.`,
         "Use the link that this site joined with, and check this machine's clock.",
       );
-    if (!job.data.private)
+    if (!job.data.private && !offersResult(job))
       throw new Refused(
         403,
         'HELIO-4003',

@@ -7,7 +7,7 @@ import { islandOf } from '../../coordinator/core/membership/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { type TrainedWork, trainedWorkOf } from '../../coordinator/core/work/trained-work.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
-import { targetUpdates } from '../../outer/sampling.ts';
+import { plannedStepsOf } from '../../outer/planned-steps.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf, unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -33,13 +33,6 @@ export const mergedIn = (state: RunState): MergedSoFar => ({
   isReordered: state.dataOrder === 'changed',
   shardOf: (island) => islandOf(state.islands, island)?.shard,
 });
-
-/** The steps of all islands together. Only the learners of RL take steps, and only the islands that a round samples. */
-export function plannedStepsOf(job: Job): number {
-  const { rl, outer, islands, stop } = job;
-  if (rl !== undefined) return stop.steps * rl.learners;
-  return outer.sampling === undefined ? totalStepsOf(job) : stop.steps * targetUpdates(outer.sampling, islands);
-}
 
 /** Federated analytics and reinforcement learning make no passes over training data, and count only the run's step. */
 export function countedSteps(job: Job, mergedSteps: number): StepCounts['work'] {

@@ -84,7 +84,7 @@ it("logs steps in the count of the job's progress", () => {
     { kind: 'rollback', fromStep: 20, toStep: 10, mergedSteps: 21, islands: [], reason: 'why' },
   ].flatMap((record) => log.entriesOf('job', { kind: 'record', record } as unknown as ServeLine));
   expect(entries[0]!.text).toContain('returns from step 39 to step 21');
-  expect([0, 5, 10].map((step) => log.stepAt('job', step))).toEqual(['0', '5 per island', '21']);
+  expect([0, 5, 10].map((step) => log.stepAt('job', step))).toEqual(['0', '10', '21']);
 });
 
 it('does not log a pause of a machine that starts on standby', () => {

@@ -33,7 +33,9 @@ it('another process writes the weights of one merge, although the run deletes th
     const values = tensors.flatMap(({ name }) => [...parameters.get(name)!]);
     expect(values).toEqual(values.map((_, i) => THETA(3, fragment, i) + TAIL(i)));
   }
-  expect(readFileSync(path.join(held.folder, 'README.md'), 'utf8')).toMatch(/checkpoint\*\* at step 40 .*3\.2500/s);
+  expect(readFileSync(path.join(held.folder, 'README.md'), 'utf8')).toMatch(
+    /checkpoint\*\* at step 160 of 1,600.*3\.2500/s,
+  );
   expect(readdirSync(held.folder).filter((name) => /blobs|\.tmp$/.test(name))).toEqual([]);
 
   // An interrupted download finds the same snapshot, and one in progress outlasts the session.

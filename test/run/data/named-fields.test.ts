@@ -180,8 +180,12 @@ describe('a label that the run would not learn', () => {
 
   it.each<[string, unknown]>([
     ['a mixture', { sources: [{ name: 'a', paths: LABELED[0] }] }],
-    ['packed text', { paths: LABELED[0], packing: true }],
     ['one file of several', { paths: [LABELED[0], write('notes.txt', ROWS.join('\n'))] }],
+  ])('is refused in %s', (_, data) => expect(prepare(data)).rejects.toThrow('would not learn "label"'));
+
+  it.each<[string, unknown]>([
+    ['a mixture that names the text', { sources: [{ name: 'a', paths: LABELED[0], field: 'text' }] }],
+    ['packed text', { paths: LABELED[0], packing: true }],
     ['a KTO verdict', records('kto.jsonl', (prompt) => ({ prompt, completion: 'a', text: prompt, label: true }))],
     ['a quiz', records('quiz.jsonl', (question, label) => ({ question, choices: ['x', 'y'], label }))],
     ['token ids', records('ids.jsonl', (text) => ({ text, input_ids: [1], labels: [1] }))],

@@ -59,7 +59,7 @@ it('pushes after an outage, keeps its interval across a restart, and replaces a 
   expect([hub.visibility, hub.puts]).toEqual(['private', 1]);
   expect([...hub.files.keys()]).toEqual(expect.arrayContaining(['config.json', 'model.safetensors', 'tokenizer.json']));
   expect([...hub.files.keys()].filter((name) => /run\.yaml|preparation/.test(name))).toEqual([]);
-  expect(String(hub.files.get('README.md'))).toMatch(/at step 10 .*from_pretrained\("ada\/tiny"\)/s);
+  expect(String(hub.files.get('README.md'))).toMatch(/at step 40 .*from_pretrained\("ada\/tiny"\)/s);
   for (const content of hub.files.values()) expect(content.includes(root)).toBe(false);
 
   await first.stop();
@@ -70,7 +70,7 @@ it('pushes after an outage, keeps its interval across a restart, and replaces a 
 
   run.versions = [3];
   await expect.poll(pushes, WAIT).toHaveLength(2);
-  expect(String(hub.files.get('README.md'))).toContain('at step 30');
+  expect(String(hub.files.get('README.md'))).toContain('at step 120');
   await second.stop();
   await snapshots.close();
   expect([run.maxHeld, run.held]).toEqual([1, 0]);

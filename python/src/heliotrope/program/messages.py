@@ -14,6 +14,7 @@ _ARGUMENTS = {
     "runs": ("budget", "deadline", "host", "runs", "local", "out", "model", "data"),
     "export": ("format", "out"),
     "predict": ("data",),
+    "eval": ("data",),
 }
 # The values that a message may suggest: a number or address, a placeholder, a device or an engine.
 _SUGGESTED = r"\d+(?:\.\d+)*|[A-Z]{2,}|cpu|cuda|mps|rocm|xpu|webgpu|embedded|pytorch"

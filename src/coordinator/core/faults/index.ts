@@ -11,12 +11,13 @@
  * Nothing here acts without `settings.divergence` or `settings.keepsBest`, apart from the norm limit.
  */
 
-export { endsWorse, judgeHostValidation, judgeValidation, lastVotes, saveCandidate } from './baseline.ts';
+export { endsWorse, HOST, judgeHostValidation, judgeValidation, lastVotes, saveCandidate } from './baseline.ts';
 export {
   asksArrivals,
   blamesIslands,
   changeConduct,
   conductOf,
+  masksScores,
   mergedSince,
   noteMerge,
   ranksModels,

@@ -1,5 +1,4 @@
-import { masksScores } from '../faults/conduct.ts';
-import { asksArrivals, changeConduct, scoreOf } from '../faults/index.ts';
+import { asksArrivals, changeConduct, masksScores, scoreOf } from '../faults/index.ts';
 import { isPlanned, isUntried, markNewcomer } from '../membership/newcomers.ts';
 import { validationPanel } from '../membership/sampling.ts';
 import { countTraining, trainingIslands } from '../schedule/schedule.ts';

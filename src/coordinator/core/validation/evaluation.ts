@@ -1,11 +1,11 @@
 import { MAX_SCORE } from '../../../privacy/secure-sum/scores.ts';
 import type { BaseStorage } from '../../../protocol/base-storage.ts';
 import type { Event } from '../events.ts';
-import { HOST } from '../faults/baseline.ts';
-import { masksScores } from '../faults/conduct.ts';
 import {
+  HOST,
   judgeValidation,
   MAX_LISTED,
+  masksScores,
   ranksModels,
   recordArrivalScore,
   saveCandidate,
@@ -297,7 +297,8 @@ function conclude(tx: Transition): void {
   for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
   if (tx.settings.open !== undefined) {
     const names = new Set(
-      parts.flatMap(({ answers }) => answers.flatMap((each) => (each.tokens > 0 ? each.island : []))),
+      evaluation.masked?.sum.sites.map(({ island }) => island) ??
+        parts.flatMap(({ answers }) => answers.flatMap((each) => (each.tokens > 0 ? each.island : []))),
     );
     const isCrossChecked = parts.every((part) => isConfirmed(part) || part.answers.length >= MIN_ISLANDS);
     tx.update({ lastValidation: { evaluators: [...names].slice(0, MAX_LISTED), isCrossChecked } });

@@ -1,12 +1,11 @@
 /** A federation masks its updates wherever secure aggregation can work. */
 
-import { refusalsOf } from '../../combinations/lookup.ts';
-import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
-import { MAX_COMPLETE_SITES } from '../../protocol/secure-sum.ts';
-import { samplingLimits } from '../checks/federated-checks.ts';
-import { secureRules } from '../checks/outer-checks.ts';
-import { because, type Choices } from './choice.ts';
-import { isStored } from './outer-defaults.ts';
+import { refusalsOf } from '../combinations/lookup.ts';
+import type { Job, RunFile } from '../protocol/run-file/run-file.ts';
+import { MAX_COMPLETE_SITES } from '../protocol/secure-sum.ts';
+import { because, type Choices } from './defaults/choice.ts';
+import { isStored } from './defaults/outer-defaults.ts';
+import { samplingLimits, secureRules } from './site-limits.ts';
 
 /** Up to this many sites, the default committee is all of them. */
 const COMMITTEE = 10;

@@ -8,7 +8,7 @@
   import type { Inference } from '../../../src/api-schemas/inference.ts';
   import type { Site } from '../../../src/api-schemas/islands.ts';
   import type { Rental, RunVerification } from '../../../src/market/server/schema.ts';
-  import { compact, duration, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
+  import { compact, inMergedSteps, duration, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Timeline from '../charts/Timeline.svelte';
   import { queryOf, runPath } from '../data/api.ts';
   import { live } from '../data/live.svelte.ts';
@@ -49,6 +49,7 @@
 
   /** Until an island is rented, the order's status is what explains the wait. */
   const awaitsLease = $derived(rental.data?.leases.length === 0);
+  const drawn = $derived(curve.data && run && inMergedSteps(curve.data, stepScaleOf(run)));
   const hasLoss = $derived(curve.data !== undefined && curve.data.loss.filter((loss) => loss !== null).length > 1);
   /** `heliotrope simulate` does not train a model. */
   const isSimulated = $derived(run?.simulation?.kind === 'world');
@@ -105,16 +106,16 @@
 
   {#if run.heldOutReward !== undefined}
     {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} {showsEmissions} />{/await}
-  {:else if curve.data !== undefined && (hasLoss || isSimulated)}
-    {#if hasLoss}<LossChart curve={curve.data} {run} />{/if}
+  {:else if drawn !== undefined && (hasLoss || isSimulated)}
+    {#if hasLoss}<LossChart curve={drawn} {run} />{/if}
     {#if isAlone}
-      <div class="wide"><Throughput curve={curve.data} /></div>
+      <div class="wide"><Throughput curve={drawn} /></div>
     {:else}
       <div class="main-and-side wide">
-        <Throughput curve={curve.data} />
+        <Throughput curve={drawn} />
         <Traffic {run} />
       </div>
-      {#if hasLoss}<Agreement curve={curve.data} />{/if}
+      {#if hasLoss}<Agreement curve={drawn} />{/if}
     {/if}
   {:else if curve.problem !== undefined}
     <ErrorAlert problem={curve.problem} />

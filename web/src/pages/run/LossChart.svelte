@@ -4,15 +4,14 @@
   import type { Curve } from '../../../../src/api-schemas/history.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
-  import { X_AXES, selectXAxis, xAxesOf, canBeAxis, inMergedSteps, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
+  import { X_AXES, selectXAxis, xAxesOf, canBeAxis, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';
   import { router } from '../../data/router.svelte.ts';
   import Choice from '../../design/Choice.svelte';
   import { isOver } from '../../design/states.ts';
 
   /** The loss plotted against steps, tokens, time, energy, emissions or cost. */
-  const { curve: recorded, run }: { curve: Curve; run: Run } = $props();
-  const curve = $derived(inMergedSteps(recorded, stepScaleOf(run)));
+  const { curve, run }: { curve: Curve; run: Run } = $props();
   const { hasPerplexity: text, nextMergeStep } = $derived(run);
 
   const axes = $derived(xAxesOf(curve));

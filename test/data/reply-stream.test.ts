@@ -118,7 +118,7 @@ it.each([true, false])("tags gpt-oss's reasoning in plain text, with chat %s", a
   expect((await Array.fromAsync(generateText(engine, tokenizer, options))).join('')).toBe('<think>Add them.</think>4');
 });
 
-it('passes tools and thinking options to the template, and leaves out tools that exceed the context', () => {
+it('passes tools and thinking options to the template, and refuses tools that exceed the context', () => {
   const tokenizer = markerTokenizer(simpleTemplate());
   const start = (request: object): string =>
     spelled(tokenizer, chatPrompt(tokenizer, chatOf(request)).ids).split('<user>')[0]!;
@@ -130,8 +130,5 @@ it('passes tools and thinking options to the template, and leaves out tools that
       { chat_template_kwargs: { enable_thinking: false, messages: [] } },
     ].map(start),
   ).toEqual(['find', '', 'quick', 'quick']);
-  expect(chatPrompt(tokenizer, chatOf({ tools: TOOLS }), 10)).toMatchObject({
-    tools: [],
-    warnings: [expect.stringContaining('context is 10')],
-  });
+  expect(() => chatPrompt(tokenizer, chatOf({ tools: TOOLS }), 10)).toThrow("the model's context is 10");
 });

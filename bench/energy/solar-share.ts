@@ -234,10 +234,17 @@ function figuresOf(region: Region, { id, words, panels, home }: Setting): readon
   const heldOut = <T>(all: readonly T[]): readonly T[] => all.filter((_, i) => i % 2 === 1);
   const unfilled = sumOf(seasonsOf(withBattery), 'unfilledImportWh') / sumOf(seasonsOf(withBattery), 'extraImportWh');
   const withMeter = compared(`${prefix}.metered`, yearsOf(metered, 0), yearsOf(metered, capacityWh));
+  const marginless = (site: Site): Controller =>
+    scheduled({ ...site, policy: { ...site.policy, unmeteredMarginPercent: 0 } });
+  const margin = [
+    ...marginFigures(`${prefix}.unmetered.no-battery`, without, yearsOf(marginless, 0)),
+    ...marginFigures(`${prefix}.unmetered.battery`, withBattery, yearsOf(marginless, capacityWh)),
+  ];
   if (sumOf(seasonsOf([...without, ...withBattery]), 'trainedWh') === 0)
-    return [...withMeter, ...compared(`${prefix}.unmetered`, without, withBattery)];
+    return [...withMeter, ...margin, ...compared(`${prefix}.unmetered`, without, withBattery)];
   return [
     ...withMeter,
+    ...margin,
     ...compared(`${prefix}.unmetered`, without, withBattery),
     ...estimateFigures(`${prefix}.unmetered.no-battery`, without, shown(0)),
     ...estimateFigures(`${prefix}.unmetered.battery`, withBattery, shown(capacityWh)),
@@ -284,6 +291,15 @@ const figure = (id: string, value: number, note: string): Figure => ({
   met: null,
   note,
 });
+
+/** @param marginless the same homes with `policy.unmeteredMarginPercent: 0` */
+function marginFigures(prefix: string, years: readonly Year[], marginless: readonly Year[]): readonly Figure[] {
+  const kept = sumOf(seasonsOf(years), 'trainedWh') / sumOf(seasonsOf(marginless), 'trainedWh');
+  return [
+    figure(`${prefix}.no-margin.grid`, gridPercent(seasonsOf(marginless)), 'the grid share without the margin'),
+    figure(`${prefix}.margin-cost`, 100 * (1 - kept), 'of the hours at full power'),
+  ];
+}
 
 function riseFigure(prefix: string, season: number, without: readonly Year[], withBattery: readonly Year[]): Figure {
   const [plain, stored] = [without, withBattery].map((years) => years.map(({ seasons }) => seasons[season]!));

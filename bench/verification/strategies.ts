@@ -35,7 +35,7 @@ const PLANS: Readonly<Record<string, (steps: number) => readonly Plan[]>> = {
     ),
   crashing: (steps) =>
     (['stays', 'leaves'] as const).flatMap((crashes) => [
-      ...[0.1, 0.4].map((share) => ({ crashes, stays: [[honest(1), faking(steps - 1, share)]] })),
+      ...[0.02, 0.04, 0.1, 0.4].map((share) => ({ crashes, stays: [[honest(1), faking(steps - 1, share)]] })),
       ...[4, 30, Math.floor(steps / 3)].map((first) => ({ crashes, stays: [[honest(first), faking(first)]] })),
     ]),
 };

@@ -146,7 +146,19 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   provide: [
     overriddenBy('uninstall', [
       ...['terminal', 'name', 'town', 'lat', 'lon', 'timeZone', 'roof', 'tilt', 'facing', 'exportLimit', 'battery'],
-      ...['reserve', 'quiet', 'power', 'mode', 'idleOnly', 'meter', 'homeAssistant', 'evcc', 'tokenFile', 'market'],
+      ...[
+        'reserve',
+        'quiet',
+        'power',
+        'monthlyData',
+        'mode',
+        'idleOnly',
+        'meter',
+        'homeAssistant',
+        'evcc',
+        'tokenFile',
+        'market',
+      ],
       ...['price', 'prices', 'notice', 'threads', 'region', 'uplink', 'attribute', 'parent', 'device', 'engine'],
       ...['force', 'install', 'gridRegion'],
     ]),

@@ -6,6 +6,7 @@ import type { ExampleSet } from '../data/examples.ts';
 import type { ImageFormat } from '../data/images/image-folder.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
 import { namedFieldsOf } from '../data/named-fields.ts';
+import type { ReadingReport } from '../data/reading-report.ts';
 import type { Split } from '../data/row-order.ts';
 import { readTableExamples } from '../data/tables/index.ts';
 import type { ColumnReading, TableRequest } from '../data/tables/infer-layout.ts';
@@ -35,7 +36,8 @@ export const textNotices = (
   { data }: Job,
   { files }: Pick<Passages, 'files'>,
   options: ReadOptions,
-): readonly string[] => (options.version === 1 ? [] : readingNotices(files, namedFieldsOf(data), options));
+  report?: ReadingReport,
+): readonly string[] => (options.version === 1 ? [] : readingNotices(files, namedFieldsOf(data), options, report));
 
 /** The job's validation text, or all text of the `other` files. */
 export async function openValidationText(

@@ -6,6 +6,8 @@ const MAX_FINDINGS = 40;
 /** Counts what a reader drops, converts or guesses, so that each finding is reported once. */
 export class ReadingReport {
   readonly #findings = new Map<string, { readonly first: string; readonly unit: string; count: number }>();
+  /** Whether a record's label is a number above 1, so that 0 is a class and not a verdict. */
+  hasClassNumbers = false;
   readonly #unread = new Map<string, number>();
 
   /** @example report.add('Left out, because the text is null', 'a.jsonl:3') */
@@ -13,6 +15,11 @@ export class ReadingReport {
     const known = this.#findings.get(finding);
     if (known !== undefined) known.count += count;
     else if (this.#findings.size < MAX_FINDINGS) this.#findings.set(finding, { first: source, unit, count });
+  }
+
+  /** The source of the first record with this finding. */
+  firstOf(finding: string): string | undefined {
+    return this.#findings.get(finding)?.first;
   }
 
   addUnreadField(name: string): void {

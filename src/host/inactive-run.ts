@@ -1,5 +1,6 @@
 import type { RunCommand } from '../api-schemas/commands.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
+import { explainedStatus } from '../protocol/status.ts';
 import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
 import { HelioError } from '../util/errors.ts';
 import { tenantOfRun } from './auth/visitor.ts';
@@ -10,6 +11,11 @@ import { invitationOf, type Stage } from './run-supervisor.ts';
 
 /** Keeps the wrapper's identity stable, because responses are memoized by source. */
 const wrappers = new WeakMap<RunSource, { readonly stage: Stage | undefined; readonly source: RunSource }>();
+
+const WAITS = {
+  status: 'away',
+  standing: explainedStatus('away', 'run-paused', 'It continues when the run is resumed.'),
+} as const;
 
 export type InactiveRunChange = 'resume' | 'stop' | 'remove';
 
@@ -29,12 +35,21 @@ export function inactiveRunSource(
     if (stage?.kind === 'paused') return ['resume', 'stop', 'remove'];
     return state === 'finished' ? ['remove'] : ['resume', 'remove'];
   };
+  const waiting = stage?.kind === 'paused' ? stage.waiting : undefined;
+  const counts = ({ islands }: RunNow): Partial<RunNow> =>
+    waiting ? { islands: { ...islands, away: waiting.size, gone: Math.max(0, islands.gone - waiting.size) } } : {};
   const source: RunSource = {
     ...ended,
     now: () =>
       stage === undefined
         ? ended.now()
-        : { ...ended.now(), ...inactiveRunStatus(ended.run, stage), invitation: invitationOf(stage) ?? null },
+        : {
+            ...ended.now(),
+            ...counts(ended.now()),
+            ...inactiveRunStatus(ended.run, stage),
+            invitation: invitationOf(stage) ?? null,
+          },
+    islands: () => ended.islands().map((each) => (waiting?.has(each.island) ? { ...each, ...WAITS } : each)),
     possible,
     act: async (command: RunCommand) => {
       const { kind } = command;

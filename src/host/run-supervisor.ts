@@ -49,6 +49,8 @@ export type Stage =
       readonly kind: 'paused';
       /** If the host is shutting down, rather than an operator pausing the run: the command that starts it again. */
       readonly restart?: string;
+      /** The islands that were in the run when it was paused. */
+      readonly waiting?: ReadonlySet<string>;
     }
   | { readonly kind: 'over'; readonly summary: Summary }
   | { readonly kind: 'failed'; readonly error: HelioError };
@@ -81,7 +83,7 @@ export class RunSupervisor {
   /** Settles when the current session has ended and the folder is unlocked. */
   #sessionEnded: Promise<void> = Promise.resolve();
   #isInterrupted = false;
-  #isPausing = false;
+  #pausing: (Stage & { readonly kind: 'paused' }) | undefined;
   #isBeingDescribed = false;
   /** The run as rebuilt from an island's model description; it starts once the current coordinator has closed. */
   #described: PreparedRun | undefined;
@@ -309,10 +311,11 @@ export class RunSupervisor {
   async pause(): Promise<void> {
     if (this.#stage.kind !== 'live') return this.#sessionEnded;
     const { life, source } = this.#stage;
-    this.#isPausing = true;
+    const present = source.islands().filter(({ status }) => status !== 'gone');
+    this.#pausing = { kind: 'paused', waiting: new Set(present.map(({ island }) => island)) };
     life.pause();
     await this.#sessionEnded;
-    this.#isPausing = false;
+    this.#pausing = undefined;
     // The coordinator has closed, so emit the phase record here for clients that are watching.
     const reason = `training waits. To resume: \`heliotrope runs resume ${this.run}\``;
     this.#options.emit(this.run, {
@@ -327,10 +330,11 @@ export class RunSupervisor {
       const summary = await life.over;
       if (summary === undefined && this.#described !== undefined) restart = { ...opened, prepared: this.#described };
       // The run may have finished just before the interrupt.
-      const isResumable = summary === undefined || (this.#isInterrupted && summary.status === 'interrupted');
+      const isLeft = this.#isInterrupted || this.#pausing !== undefined;
+      const isResumable = summary === undefined || (isLeft && summary.status === 'interrupted');
       if (restart !== undefined) this.#enter({ kind: 'preparing' });
       else this.#enter(isResumable ? this.#pausedStage() : { kind: 'over', summary });
-      if (summary !== undefined) this.#concluded.resolve(summary);
+      if (summary !== undefined && !(isResumable && this.#pausing)) this.#concluded.resolve(summary);
     } catch (error) {
       this.#fail(error);
     } finally {
@@ -344,7 +348,7 @@ export class RunSupervisor {
   }
 
   #pausedStage(): Stage {
-    if (this.#isPausing) return { kind: 'paused' };
+    if (this.#pausing !== undefined) return this.#pausing;
     return { kind: 'paused', restart: `heliotrope serve${this.#options.isLasting ? '' : ` --resume ${this.run}`}` };
   }
 

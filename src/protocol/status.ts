@@ -31,6 +31,7 @@ export const REASONS = [
   'at-work',
   'run-gathers',
   'run-validates',
+  'run-paused',
   'below-quorum',
   'waits-for-merge',
   'waits-for-turn',

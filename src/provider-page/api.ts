@@ -41,7 +41,7 @@ export interface HomeApiOptions {
   /** Accepted host names, besides IP addresses and localhost. */
   readonly hosts: readonly string[];
   /** Makes a sign-in link for another device. Undefined if the page is on loopback only. */
-  readonly networkLink: (() => string) | undefined;
+  readonly networkLink: (() => string | null) | undefined;
   /** Opens or closes the page to the local network, after which `hosts` and `networkLink` are read again. */
   readonly setOnNetwork?: (isOn: boolean) => Promise<void>;
   /** Ends the program. It is called once the response has been sent. */
@@ -170,11 +170,14 @@ function addLiveRoutes(app: Api, options: HomeApiOptions): void {
     };
     return c.json({ warnings: setStartAtBoot(isOn, readSiteFile(home.siteFile), service) });
   });
-  app.post('/v1/home/phone-link', (c) =>
-    options.networkLink === undefined
-      ? problem(c, 409, 'The page accepts only this machine.', { remedy: 'Allow phones on the Phone page.' })
-      : c.json({ link: options.networkLink() }),
-  );
+  app.post('/v1/home/phone-link', (c) => {
+    const link = options.networkLink?.();
+    if (link === undefined)
+      return problem(c, 409, 'The page accepts only this machine.', { remedy: 'Allow phones on the Phone page.' });
+    if (link === null)
+      return problem(c, 409, 'This machine is in no network.', { remedy: 'Connect it, and choose New code.' });
+    return c.json({ link });
+  });
   if (setOnNetwork !== undefined)
     app.post('/v1/home/network', async (c) => {
       if (!isThisMachine(c))

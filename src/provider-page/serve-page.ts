@@ -33,11 +33,16 @@ const REQUEST_TIMEOUT_MS = 30_000;
 const OWNER = { role: 'operator', run: null, island: null } as const;
 
 /** A link that signs in one browser. */
-export function signInLink(folder: string, port: number, from: 'this-machine' | 'network'): string {
+export function signInLink(folder: string, port: number, host = '127.0.0.1'): string {
   const { secret } = new Grants(folder).make({ ...OWNER, kind: 'link', name: 'a link', forS: 60 * LINK_MINUTES });
-  const hosts = from === 'network' ? hostsOf('0.0.0.0') : ['127.0.0.1'];
+  return `http://${host}:${port}/#open=${secret}`;
+}
+
+/** {@link signInLink} for another device. Null if this machine is in no network. */
+export function phoneLinkOf(folder: string, port: number, hosts = hostsOf('0.0.0.0')): string | null {
   // Most home routers assign 192.168 addresses; other interfaces tend to belong to containers and VPNs.
-  return `http://${hosts.find((host) => host.startsWith('192.168.')) ?? hosts[0]}:${port}/#open=${secret}`;
+  const host = hosts.find((each) => each.startsWith('192.168.')) ?? hosts[0]!;
+  return host === 'localhost' ? null : signInLink(folder, port, host);
 }
 
 /** @returns undefined if another process serves this site's page. @throws HelioError HELIO-1006 for an unusable port */
@@ -105,7 +110,7 @@ export async function servePage(
       ],
     },
     get networkLink() {
-      return isOnNetwork ? () => signInLink(folder, port, 'network') : undefined;
+      return isOnNetwork ? () => phoneLinkOf(folder, port) : undefined;
     },
     setOnNetwork(isOn) {
       switched = switched.catch(() => {}).then(() => switchNetwork(isOn));

@@ -1,5 +1,6 @@
-import { existsSync } from 'node:fs';
+import { createReadStream, createWriteStream, existsSync } from 'node:fs';
 import path from 'node:path';
+import { pipeline } from 'node:stream/promises';
 import { z } from 'zod';
 import { storedJobOf } from '../config/run-file.ts';
 import type { BlobStore } from '../coordinator/store/blobs.ts';
@@ -51,9 +52,10 @@ export async function openStores(
 /**
  * Opens the stores of a run that is not hosted, in order to read them. A lost ID or database must not be created again,
  * since the run would then look as if it had never trained.
+ * @param scratch a folder for a copy of the database, so that the run's own folder may be read-only
  * @throws HelioError as {@link openStores}
  */
-export async function openStoresToRead(folder: string): ReturnType<typeof openStores> {
+export async function openStoresToRead(folder: string, scratch?: string): ReturnType<typeof openStores> {
   const file = path.join(folder, 'run.sqlite');
   const hasEnded = existsSync(path.join(folder, 'summary.json'));
   if (hasEnded && readPlaces(folder)?.store === undefined && !existsSync(file))
@@ -62,7 +64,13 @@ export async function openStoresToRead(folder: string): ReturnType<typeof openSt
       `The run's database ${file} is missing.`,
       'Restore it from a backup. To copy only the trained model, use `heliotrope runs share`.',
     );
-  return openStores({ store: undefined, blobs: undefined }, folder, runIdentity(storedJobOf(folder).name, folder));
+  const [run, places] = [runIdentity(storedJobOf(folder).name, folder), readPlaces(folder)];
+  if (scratch === undefined || places?.store !== undefined)
+    return openStores({ store: undefined, blobs: undefined }, folder, run);
+  for (const name of ['run.sqlite', 'run.sqlite-wal'].filter((each) => existsSync(path.join(folder, each))))
+    await pipeline(createReadStream(path.join(folder, name)), createWriteStream(path.join(scratch, name)));
+  const blobs = openBlobs(places?.blobs, folder, run, {});
+  return { store: await openStore(undefined, scratch, run, {}, undefined), blobs };
 }
 
 /**

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
 import { chatStopIds, withStopTokens } from '../../src/data/chat/stop-tokens.ts';
 import { ReadingReport } from '../../src/data/reading-report.ts';
+import { refuseZeroVerdicts } from '../../src/data/text/record-checks.ts';
 import { documentOf } from '../../src/data/text/records.ts';
 import { documentOfV1 } from '../../src/data/text/records-v1.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -273,11 +274,14 @@ describe('the export of a base that ends texts and turns with different tokens',
   });
 });
 
-it('refuses an answer labelled false, and reports one labelled 0, which may be a class number', () => {
+it('refuses an answer labelled false, or 0 unless the labels are class numbers', () => {
   const report = new ReadingReport();
   const read = (label: unknown) =>
     documentOf(JSON.stringify({ prompt: 'Q', completion: 'A', label }), 'a:1', undefined, { report });
   expect(() => read(false)).toThrow(/marks an answer to avoid/);
   expect([read(0)?.text, read(1)?.text]).toEqual(['A', 'A']);
   expect(report.notices()).toContain('Trained on as a good answer, although its label is 0: 1 record, first in a:1.');
+  expect(() => refuseZeroVerdicts(report)).toThrow(/a:1 has a label of 0/);
+  read(2);
+  expect(() => refuseZeroVerdicts(report)).not.toThrow();
 });

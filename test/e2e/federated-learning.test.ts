@@ -3,7 +3,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
-import { run, runWarm, scratch, startWarm, trainInOneProcess } from './command.ts';
+import { linkIn, run, runWarm, scratch, startWarm, trainInOneProcess } from './command.ts';
 
 describe('federated learning with heterogeneous sites', () => {
   const records = (label: (x: number, y: number) => boolean): string => {
@@ -59,6 +59,26 @@ describe('federated learning with heterogeneous sites', () => {
     // The host's model is incomplete, and both the CLI and the model card say so.
     expect([hosts.status, hosts.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is untrained/)]);
     expect(readFileSync(path.join(folder, 'runs/opposite/README.md'), 'utf8')).toMatch(/last layer is untrained/);
+  });
+
+  it('stops before training if the default length would leave rows of a site unread', async () => {
+    const folder = scratch();
+    const data = { table: './example.csv', target: 'name', private: true };
+    writeFileSync(path.join(folder, 'short.yaml'), JSON.stringify({ data, islands: 1, batchSize: 1 }));
+    const rows = Array.from({ length: 1_000 }, (_, i) => `${i},${i % 7},${i % 2 ? 'this' : 'that'}\n`);
+    writeFileSync(
+      path.join(folder, 'example.csv'),
+      records((x) => x > 0),
+    );
+    writeFileSync(path.join(folder, 'large.csv'), `x,y,name\n${rows.join('')}`);
+    const serving = startWarm(['serve', 'short.yaml', '--port', '0'], folder);
+    await serving.said(/heliotrope join '/);
+    const site = startWarm(
+      ['join', linkIn(serving.stderr()), '--name', 'east', '--data', 'large.csv', '--no-evaluate'],
+      folder,
+    );
+    const [{ status, stderr }] = await Promise.all([serving.done, site.done]);
+    expect([status, stderr]).toEqual([2, expect.stringMatching(/east has 1,000 .* only 400 of them.*steps: 1000/s)]);
   });
 
   it.runIf(IS_SOAK)(

@@ -39,6 +39,15 @@ describe('monthly data usage', () => {
     expect([after.thisMonthBytes, clock.said]).toEqual([1_510, []]);
   });
 
+  it("adds up the traffic of a home's processes", () => {
+    const [folder, clock] = [scratch(), new Clock()];
+    const [island, page] = [clock.meter(folder), clock.meter(folder)];
+    island.add(1_000);
+    page.add(20);
+    for (const meter of [page, island]) meter.save();
+    expect([island.thisMonthBytes, clock.meter(folder).thisMonthBytes]).toEqual([1_020, 1_020]);
+  });
+
   it('resets each month, both while running and at startup', () => {
     const [folder, clock] = [scratch(), new Clock()];
     const meter = clock.meter(folder);

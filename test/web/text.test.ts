@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { IslandView } from '../../src/api-schemas/islands.ts';
 import type { RunLine } from '../../src/api-schemas/runs.ts';
+import { shareTexts } from '../../web/src/data/share.ts';
 import { describeIsland, describeRuns, pauseTexts, solarModeNote, trafficText } from '../../web/src/data/text.ts';
 
 const island = (state: string, reason: string) =>
@@ -53,4 +54,9 @@ it('gives the grid share of a solar mode, once a source is known', () => {
     solarModeNote({ computeWh: { pv, battery, grid, unallocated: 50 } });
   expect(note(100, 50, 50)).toContain('it has supplied 25 % of');
   expect(note(0, 0, 0)).toMatch(/^This mode can draw on the grid[^%]*$/);
+});
+
+it('writes shares that sum to 100 %', () => {
+  expect(shareTexts([1, 1, 1])).toEqual(['33.4 %', '33.3 %', '33.3 %']);
+  expect(shareTexts([335, 335, 330, 0])).toEqual(['33.5 %', '33.5 %', '33.0 %', '0.0 %']);
 });

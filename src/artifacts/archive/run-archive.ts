@@ -203,8 +203,10 @@ export async function writeRunArchive(
     if (isModelFile(name) || name === 'preparation.json') refuseTruncated(path.join(folder, name));
   // Renamed runs keep their name in run.yaml, and their archives must not replace each other.
   const out = path.resolve(options.out ?? `${path.basename(realpathSync(folder))}.heliotrope.tar.gz`);
-  const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
+  const temporary = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
+  const scratch = path.join(temporary, 'archive');
   try {
+    mkdirSync(scratch);
     cpSync(folder, scratch, {
       recursive: true,
       filter: (source) => {
@@ -216,7 +218,7 @@ export async function writeRunArchive(
       },
     });
     if (withKeys) await copyKeys(folder, scratch);
-    const { store, blobs } = await openStoresToRead(folder);
+    const { store, blobs } = await openStoresToRead(folder, temporary);
     const whole = await store.history();
     // An import refuses such an archive, and by then the original may be gone.
     if (whole.sessions.length === 0) {
@@ -243,7 +245,7 @@ export async function writeRunArchive(
   } catch (error) {
     throw explainSystemError(error, `export the run to ${out}`);
   } finally {
-    rmSync(scratch, { recursive: true, force: true });
+    rmSync(temporary, { recursive: true, force: true });
   }
   return { run: job.name, file: out };
 }

@@ -87,7 +87,7 @@ async function startPage(state: string): Promise<string> {
       throw new HelioError('HELIO-1005', "Heliotrope's page did not start.", `The reason is at the end of ${log}.`);
     }
   }
-  return signInLink(site, readPageAddress(site)!.port, 'this-machine');
+  return signInLink(site, readPageAddress(site)!.port);
 }
 
 /** The supervisor restarts the page after a crash, and lets an upgrade stop it gracefully on every system. */

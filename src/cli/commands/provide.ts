@@ -141,6 +141,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
     .addOption(new RenamedOption('quiet', '--quiet-hours <hours>', 'hours without training: 22:00-06:00, or none'))
     .option('--power <power>', 'power draw of this machine under full load: 300W')
+    .option('--monthly-data <size>', 'internet traffic that training may use each month: 200GB; default: unlimited')
     .option('--mode <mode>', 'off, sun, sun-and-battery, always or waste; on its own, updates an existing site file')
     .option('--idle-only', 'train only while this machine is idle')
     .option(

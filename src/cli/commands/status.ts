@@ -156,7 +156,7 @@ export async function status(
           ? ''
           : ` (reported ${duration(Math.max(0, Date.now() / 1000 - asleepSinceS))} ago; the island is asleep)`;
       print(
-        `  ${island.padEnd(24)} ${sanitized(stateLabel(state)).padEnd(12)} own step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
+        `  ${island.padEnd(24)} ${sanitized(stateLabel(state)).padEnd(12)} ${String(step ?? '–').padStart(7)} steps trained  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
       );
       if (engine !== undefined) print(`  ${' '.repeat(24)} ${sanitized(describeEngine(engine))}`);
       const linkSummary = link === undefined ? '' : describeLinkQuality(link);

@@ -7,7 +7,7 @@ import { type EngineOptions, engineArguments } from '../../engine-choice/options
 import { SUPERVISOR_FILES } from '../../provider/service/definition.ts';
 import { readOwnerChoices } from '../../provider-page/owner-choices.ts';
 import { readPageAddress } from '../../provider-page/page-address.ts';
-import { LINK_MINUTES, servePage, signInLink } from '../../provider-page/serve-page.ts';
+import { LINK_MINUTES, phoneLinkOf, servePage, signInLink } from '../../provider-page/serve-page.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
@@ -63,8 +63,8 @@ export async function providePage(folder: string, flags: PageFlags, context: Com
       `Another \`heliotrope provide\` serves the page${address === undefined ? ', and is starting or stopping' : ' for this machine only'}.`,
       address === undefined ? 'Run this command again in a moment.' : 'Allow phones on its Phone page.',
     );
-  const link = signInLink(folder, address.port, 'this-machine');
-  const phoneLink = address.isOnNetwork ? signInLink(folder, address.port, 'network') : null;
+  const link = signInLink(folder, address.port);
+  const phoneLink = address.isOnNetwork ? phoneLinkOf(folder, address.port) : null;
   if (context.json) printJson({ link, phoneLink });
   else {
     print(`Open this page to set up and control your home:\n  ${link}`);

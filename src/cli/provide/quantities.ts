@@ -9,9 +9,9 @@ const invalid = (flag: string, text: string, remedy: string): HelioError =>
 
 const number = (text: string): number => Number(text.trim().replace(',', '.'));
 
-/** In W or Wh, `8,000` and `8.000` are both eight thousand. In kW or kWh, the separator is a decimal point. */
+/** In W, Wh, MB or GB, `8,000` and `8.000` are both eight thousand. In larger units, the separator is a decimal point. */
 const numberIn = (unit: string, text: string): number =>
-  /^w/i.test(unit) && /^[1-9]\d{0,2}[.,]\d{3}$/.test(text) ? Number(text.replace(/[.,]/, '')) : number(text);
+  /^[wmg]/i.test(unit) && /^[1-9]\d{0,2}[.,]\d{3}$/.test(text) ? Number(text.replace(/[.,]/, '')) : number(text);
 
 /** Parses `8 kW`, `8000 W` or `8` (kW) into W; `no` and `none` are 0. */
 export function parsePower(flag: string, text: string): number {
@@ -41,6 +41,17 @@ export function parseEnergy(flag: string, text: string): number {
   const isWattHours = unit.toLowerCase() === 'wh' || (!/k/i.test(text) && read >= 200);
   if (!(read > 0 && read < 1e6)) throw invalid(flag, text, 'Use a value such as 10 kWh, 10000 Wh or none.');
   return isWattHours ? read : 1_000 * read;
+}
+
+const GB_PER_UNIT: Readonly<Record<string, number>> = { mb: 1e-3, gb: 1, tb: 1e3 };
+
+/** Parses `200 GB`, `1 TB` or `200` (GB) into GB; undefined for `unlimited`. */
+export function parseDataLimit(flag: string, text: string): number | undefined {
+  if (/^(unlimited|no limit)$/i.test(text.trim())) return undefined;
+  const [, value = '', unit = 'gb'] = /^\s*([\d.,]+)\s*([mgt]b)?\s*$/i.exec(text) ?? [];
+  const limitGB = numberIn(unit, value) * GB_PER_UNIT[unit.toLowerCase()]!;
+  if (!(limitGB > 0 && limitGB <= 1e6)) throw invalid(flag, text, 'Use a value such as 200 GB, 1 TB or unlimited.');
+  return limitGB;
 }
 
 /** Clockwise from north, 22.5° apart. */

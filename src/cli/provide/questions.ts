@@ -5,6 +5,7 @@ import { systemTimeZone, timeZoneLocation } from '../../provider/setup/time-zone
 import { HelioError } from '../../util/errors.ts';
 import { type HomeLocationAnswer, parsePlace } from './location.ts';
 import {
+  parseDataLimit,
   parseDegrees,
   parseEnergy,
   parseFacing,
@@ -32,6 +33,7 @@ export interface Flags {
   readonly reserve?: string;
   readonly quiet?: string;
   readonly power?: string;
+  readonly monthlyData?: string;
   readonly mode?: string;
   readonly idleOnly?: boolean;
 }
@@ -237,7 +239,15 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
       );
     },
   );
+  const monthlyDataGB = await answer(
+    '--monthly-data',
+    flags.monthlyData,
+    'Internet traffic that training may use each month (such as 200 GB, or unlimited)',
+    'unlimited',
+    parseDataLimit,
+  );
   return {
+    ...(monthlyDataGB !== undefined && { monthlyDataGB }),
     name: flags.name ?? 'home',
     ...location,
     ...(gridRegion && { gridRegion }),

@@ -122,6 +122,10 @@ export function roundFeatures(
     outer.dataAssignment === 'shards' && 'outer.dataAssignment shards',
     'a shard stays with one island',
   );
+  const capped = obstacle(
+    outer.maxTrafficGB !== undefined && 'outer.maxTrafficGB',
+    "the optimizer's state would be sent outside the cap",
+  );
   const handsOver =
     islands === 1 &&
     (file.data?.private || file.rl
@@ -131,7 +135,7 @@ export function roundFeatures(
           true,
           'hand-over',
           'another machine can continue the run',
-          exact ?? conflictOf('hand-over', run) ?? shards,
+          exact ?? conflictOf('hand-over', run) ?? shards ?? capped,
         ));
   if (handsOver && outer.maxTrafficGB !== undefined) {
     const notice =

@@ -228,7 +228,7 @@ export class Handshake {
   #requireFreeUse({ island, key }: Hello, invitation: Peer['invitation']): void {
     if (invitation === null) return;
     const { id, uses } = invitation;
-    let taken = usesTaken(this.#context.state(), invitation);
+    let taken = usesTaken(this.#context.state(), invitation, key);
     // The island's own earlier connection does not count as a use of the invitation; its key under another name does.
     const isOwn = (other: Peer): boolean => other.name === island && other.key === key;
     for (const other of this.#resuming.keys()) if (other.invitation?.id === id && !isOwn(other)) taken++;

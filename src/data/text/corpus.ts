@@ -107,8 +107,8 @@ export function readingNotices(
   files: readonly CorpusFile[],
   field?: NamedFields,
   options: ReadOptions = {},
+  report = new ReadingReport(),
 ): readonly string[] {
-  const report = new ReadingReport();
   for (const { name, kind, isWindows1252, changedLineEnds = 0, comments = 0 } of files) {
     if (kind !== kindOf(name)) report.add('Read as JSON Lines, by content rather than by name', name, 'file');
     if (isWindows1252 === true) report.add('Text that is not UTF-8 is read as Windows-1252', name, 'file');

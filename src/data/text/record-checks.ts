@@ -1,7 +1,8 @@
 /** Refuses fields that would change what is learned, but that training cannot honor: media, masks, weights, verdicts. */
 
+import { HelioError } from '../../util/errors.ts';
 import type { KeyedText } from '../data-keys.ts';
-import { shownName } from '../reading-report.ts';
+import { type ReadingReport, shownName } from '../reading-report.ts';
 import type { Field } from '../record-fields.ts';
 import { MASKS, MEDIA, VERDICTS, WEIGHTS } from './field-names.ts';
 import { type Reading, refusal } from './record-reading.ts';
@@ -25,8 +26,22 @@ export function refuseUnsupported(reading: Reading): void {
   const verdict = unread(VERDICTS);
   if (verdict?.value === false)
     refuse(verdict, 'which is false and marks an answer to avoid', 'Keep only the records where it is true.');
-  // 0 may also be a class number, so it is not refused.
-  if (verdict?.value === 0) reading.report?.add('Trained on as a good answer, although its label is 0', reading.source);
+  if (reading.report === undefined || typeof verdict?.value !== 'number') return;
+  if (verdict.value === 0) reading.report.add(ZERO_LABEL, reading.source);
+  if (verdict.value > 1) reading.report.hasClassNumbers = true;
+}
+
+const ZERO_LABEL = 'Trained on as a good answer, although its label is 0';
+
+/** @throws HelioError HELIO-1003 if answers are labelled with only 0 and 1, as bad and good answers are for KTO */
+export function refuseZeroVerdicts(report: ReadingReport): void {
+  const source = report.firstOf(ZERO_LABEL);
+  if (source === undefined || report.hasClassNumbers) return;
+  throw new HelioError(
+    'HELIO-1003',
+    `${source} has a label of 0, which may mark an answer to avoid.`,
+    'Keep only the records where it is 1. If it is a class number, remove or rename the field.',
+  );
 }
 
 /** @returns false for a weight of 0 @throws HelioError for token masks, and for weights other than 0 and 1 */

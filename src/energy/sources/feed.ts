@@ -18,6 +18,8 @@ export interface SourceDeps {
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly say: (sentence: string) => void;
   readonly timeoutMs?: number;
+  /** Called with the uncompressed size of each response. */
+  readonly onBytes?: (bytes: number) => void;
 }
 
 const cachedSchema = z.object({
@@ -110,6 +112,7 @@ export class Feed<T> {
     if (nowMs < this.#retryAtMs && this.#retryAtMs - nowMs <= 24 * MAX_BACKOFF_MS) return this.#staleOrThrow(nowMs);
     try {
       const answer = await this.#options.ask(fromMs, toMs);
+      this.#deps.onBytes?.(JSON.stringify(answer).length);
       const value = this.#options.parse(answer);
       this.#failures = 0;
       this.#note?.clear();

@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
+import Bowser from 'bowser';
 import type { Context } from 'hono';
 import { getCookie, setCookie } from 'hono/cookie';
 import { isAdminToken } from '../../run-folder/admin-token.ts';
@@ -99,7 +100,7 @@ export function signIn(c: Context, code: string, options: SignInOptions): Visito
   const { grants, secure } = options;
   const link = grants.useUp(code);
   if (link === undefined) return undefined;
-  const visitor = { role: link.role, run: link.run, island: link.island, name: 'a browser' };
+  const visitor = { role: link.role, run: link.run, island: link.island, name: browserOf(c) };
   setSession(c, grants.make({ kind: 'session', ...visitor, forS: idleSOf(options) }).secret, secure);
   return visitor;
 }
@@ -120,8 +121,18 @@ export async function startSession(
   owner: string,
   { secure }: SignInOptions,
 ): Promise<void> {
-  setSession(c, (await tenants.logIn(owner, 'session', 'a browser')).secret, secure);
+  setSession(c, (await tenants.logIn(owner, 'session', browserOf(c))).secret, secure);
 }
+
+/** Tells an owner's sessions apart, as in "Firefox on Linux". */
+function browserOf(c: Context): string {
+  const { browser, os } = Bowser.parse((c.req.header('user-agent') || 'unknown').slice(0, MAX_AGENT_CHARS));
+  // For an unknown browser, the parser returns the header's own text.
+  const name = Object.values(Bowser.BROWSER_MAP).find((known) => known === browser.name) ?? 'a browser';
+  return os.name ? `${name} on ${os.name}` : name;
+}
+
+const MAX_AGENT_CHARS = 300;
 
 const setSession = (c: Context, secret: string, secure: boolean): void =>
   setCookie(c, cookieName(c, secure), secret, {

@@ -91,6 +91,8 @@ export interface Trial {
   readonly rungs: number;
   /** Micro-credits received from other trials. */
   readonly grants: Readonly<Record<string, number>>;
+  /** Micro-credits that deleted trials had spent. */
+  readonly deletedMicro?: number;
   /** Whether the sweep may stop the trial and change its budget. A tenant who restarts a trial takes it over. */
   readonly isManaged: boolean;
 }

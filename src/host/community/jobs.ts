@@ -20,6 +20,7 @@ import { noSuchJobError } from './job-store.ts';
 import { requireResultQuota } from './resource-quotas.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
+import { keepSpending } from './sweep-trials.ts';
 import type { Tenant } from './tenants.ts';
 
 const DAY_S = 86_400;
@@ -184,7 +185,13 @@ export class Jobs {
 
   /** Stops a job and keeps its model. Does nothing to a job that has ended. */
   async cancel(caller: string | null, id: string): Promise<HostedJob> {
-    await this.#own(caller, id);
+    const found = await this.#own(caller, id);
+    if (found.outcome === null && !hasEnded(found))
+      await this.#services.store.log(
+        id,
+        'info',
+        `${caller === null ? "The server's operator" : 'The tenant'} cancelled the job.`,
+      );
     const { stage } = await this.#services.store.update(id, (job) =>
       job.outcome !== null || hasEnded(job)
         ? undefined
@@ -206,15 +213,7 @@ export class Jobs {
     await byTenant.run(tenant, async () => {
       const job = await budgets.complete(await this.#own(caller, id));
       const { change, amountMicro } = extended(job, extension);
-      const missing = hasEnded(job)
-        ? (await files.of(await tenants.get(tenant))).missingUploadOf(job.plan!)
-        : undefined;
-      if (missing !== undefined)
-        throw new HelioError(
-          'HELIO-1006',
-          `The job ${id} cannot be extended: its upload ${missing} was deleted.`,
-          'Upload it again under that name, for example with `heliotrope runs quote` and the same run file.',
-        );
+      if (hasEnded(job)) await (await files.of(await tenants.get(tenant))).requireResumable(job);
       if (amountMicro > 0) await this.#requireCredits(await tenants.get(tenant), amountMicro);
       const changed = await store.update(id, (now) => {
         // The job may have begun to end meanwhile.
@@ -235,18 +234,19 @@ export class Jobs {
   /** Deletes an ended job with its run and model. @throws HelioError HELIO-1006 if it has not ended */
   async remove(caller: string | null, id: string): Promise<void> {
     const { store, wake } = this.#services;
-    const { tenant } = await this.#own(caller, id);
-    const { startedAtS } = await this.#scheduler.byTenant.run(tenant, () =>
+    const { tenant, stage } = await this.#own(caller, id);
+    const removed = await this.#scheduler.byTenant.run(tenant, () =>
       store.update(id, (job) => {
         if (hasEnded(job)) return job.stage === 'ended' ? { stage: 'deleting' } : undefined;
         throw new HelioError(
           'HELIO-1006',
-          `The job ${id} has not ended.`,
+          `The job "${job.name}" has not ended.`,
           'Cancel it, and delete it when it has ended.',
         );
       }),
     );
-    if (startedAtS === null) return store.erase(id);
+    if (stage === 'ended') await keepSpending(store, removed);
+    if (removed.startedAtS === null) return store.erase(id);
     wake();
     await this.#until(id, ({ stage }) => stage === 'deleted');
   }

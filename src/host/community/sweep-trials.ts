@@ -90,3 +90,13 @@ async function give(store: JobStore, budgets: Budgets, to: JobRecord, grant: str
     await store.log(job.id, 'info', `Another trial left ${formatCredits(micro)} credits, so this one is queued again.`);
   return changed.trial!.grants[grant] !== undefined;
 }
+
+/** Leaves the credits of a trial that is being deleted in the totals of its sweep. */
+export async function keepSpending(store: JobStore, { trial, spentMicro }: JobRecord): Promise<void> {
+  const [heir] = trial === undefined ? [] : await store.trialsOf(trial.sweep);
+  if (heir === undefined) return;
+  const addedMicro = spentMicro + (trial!.deletedMicro ?? 0);
+  await store.update(heir.id, ({ trial: own }) => ({
+    trial: own && { ...own, deletedMicro: (own.deletedMicro ?? 0) + addedMicro },
+  }));
+}

@@ -103,6 +103,8 @@ export class Sweeps {
     const { name, earlyStopping, incomparable, epsilon = null } = records[0]!.trial!;
     const sum = (of: (trial: SweepTrial) => number | null): number | null =>
       trials.every((trial) => of(trial) === null) ? null : trials.reduce((all, trial) => all + (of(trial) ?? 0), 0);
+    const deletedMicro = records.reduce((all, { trial }) => all + (trial!.deletedMicro ?? 0), 0);
+    const budgetMicro = sum((trial) => trial.budgetMicro);
     const isEnded = trials.every(({ endedAtS }) => endedAtS !== null);
     const qualities = trials.flatMap(({ energyWh, energyQuality = 'assumed' }) => (energyWh ? [energyQuality] : []));
     return {
@@ -115,8 +117,8 @@ export class Sweeps {
       incomparable,
       epsilon,
       best: incomparable === null ? bestOf(trials, isEnded) : null,
-      budgetMicro: sum(({ budgetMicro }) => budgetMicro),
-      spentMicro: sum(({ spentMicro }) => spentMicro)!,
+      budgetMicro: budgetMicro === null ? null : budgetMicro + deletedMicro,
+      spentMicro: sum(({ spentMicro }) => spentMicro)! + deletedMicro,
       energyWh: sum(({ energyWh }) => energyWh),
       energyQuality: qualities.length === 0 ? undefined : worstQuality(qualities),
       gCO2e: sum(({ gCO2e }) => gCO2e),

@@ -52,7 +52,7 @@ const TENANT_NOTICES: Readonly<Partial<Record<NoticeCode, string>>> = {
   'output-failed': `The server could not write an optional output, such as the report. The model is not affected. ${REPORT}`,
   'scoring-failed': `The model is saved, but the server could not score its tasks. ${REPORT}`,
   'stream-storage-failed': `Streaming is paused, because the server cannot store the data. ${REPORT}`,
-  'verification-failed': `The server cannot verify some rented work, which is paid unchecked. ${REPORT}`,
+  'verification-failed': `The server skips a check of rented work that it cannot run. ${REPORT}`,
 };
 
 /** A run's notice as its job's log shows it; undefined if it concerns only the operator. */

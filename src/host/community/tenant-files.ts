@@ -3,6 +3,7 @@ import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { inRoots, type Submission, withRootName } from '../../config/submitted-run.ts';
 import { GLOB } from '../../data/text/corpus-files.ts';
+import { hasOtherTrainingData } from '../../run/data/training-files.ts';
 import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
@@ -57,6 +58,7 @@ export class TenantWorkspace extends Workspace {
   readonly mirror: FileMirror | undefined;
   quotas = DEFAULT_QUOTAS;
   readonly #tenant: string;
+  readonly #runs: string;
   readonly #jobs: JobStore;
   readonly #checkRestriction: FilesOptions['checkRestriction'];
 
@@ -65,6 +67,7 @@ export class TenantWorkspace extends Workspace {
     super(runs, new DataFolders(shared, own, UPLOAD_LIMITS, 'first'), () => undefined, verification);
     this.folder = own;
     this.#tenant = tenant;
+    this.#runs = runs;
     this.#jobs = jobs;
     this.#checkRestriction = checkRestriction;
     this.mirror =
@@ -177,9 +180,18 @@ export class TenantWorkspace extends Workspace {
     return { file, name: 'run', from: from === null ? undefined : path.resolve(this.folder, from) };
   }
 
-  /** The first upload of a plan that no longer exists. */
-  missingUploadOf({ uploads }: JobPlan): string | undefined {
-    return uploads.find((upload) => !existsSync(this.#placeOf(upload)));
+  /** @throws HelioError if an ended job cannot train on, because its uploads or its machine group have changed */
+  async requireResumable({ id, name, plan }: JobRecord): Promise<void> {
+    await this.#checkRestriction(plan?.order.restrictTo);
+    const refusal = (why: string): HelioError =>
+      new HelioError(
+        'HELIO-1006',
+        `The job "${name}" cannot be extended: ${why}.`,
+        'Upload the original again under the same name, or submit a new job.',
+      );
+    const missing = plan!.uploads.find((upload) => !existsSync(this.#placeOf(upload)));
+    if (missing !== undefined) throw refusal(`its upload ${missing} was deleted`);
+    if (await hasOtherTrainingData(path.join(this.#runs, id))) throw refusal('its data have been replaced');
   }
 
   /** The file or folder of an upload, or the folder that a glob searches. */

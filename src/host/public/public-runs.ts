@@ -153,7 +153,7 @@ export class PublicRuns {
       runStep: newest.runStep,
       atS: newest.atS,
       bytes: archiveOf(newest).archive.bytes,
-      isFinal: final !== undefined,
+      isFinal: final !== undefined && source.now().state !== 'suspended',
     };
     // Parsing drops any field that the schema does not list.
     const view = publicRunSchema.parse(await publicViewOf(source, page, hub, checkpoint ?? null));
@@ -179,7 +179,10 @@ const mayPublish = (job: Job): boolean => !refusalsOf(job).some((conflict) => in
 
 /** The ID has the step, so that a download cannot resume with the model of a run that was continued meanwhile. */
 async function finalModelOf(source: RunSource): Promise<OfferedModel | undefined> {
-  if (!['finished', 'interrupted'].includes(source.now().state)) return undefined;
+  const { state, work } = source.now();
+  // A run that was killed has no summary, and its folder may hold the model of an earlier session.
+  const isPaused = state === 'suspended' && work !== undefined;
+  if (!isPaused && state !== 'finished' && state !== 'interrupted') return undefined;
   const final = (await source.checkpoints()).find(({ id }) => id === 'final');
   if (final === undefined) return undefined;
   const { atS, runStep, validationLoss } = final;

@@ -12,17 +12,17 @@ const storedSchema = z.strictObject({
 /** A crash loses at most this much of the count. */
 const SAVE_MS = 60_000;
 
-/** Counts a site's network traffic per UTC month, across restarts, for metered connections. */
+/** Counts a site's network traffic per UTC month, for metered connections. A home's processes add to one file. */
 export class DataMeter {
   readonly #file: string;
   readonly #nowMs: () => number;
   readonly #say: (sentence: string) => void;
   #month: string;
-  #bytes = 0;
-  #savedMs: number;
+  /** As last read from the file. */
   #savedBytes = 0;
+  #unsavedBytes = 0;
+  #savedMs: number;
   #isFailing = false;
-  #isLoaded = false;
 
   /** @param say logs once if the count is reset or cannot be saved */
   constructor(folder: string, nowMs: () => number, say: (sentence: string) => void) {
@@ -39,24 +39,25 @@ export class DataMeter {
 
   add(bytes: number): void {
     this.#rollOver();
-    this.#bytes += bytes;
+    this.#unsavedBytes += bytes;
     // Use the absolute difference, because the clock may have been set back.
     if (Math.abs(this.#nowMs() - this.#savedMs) >= SAVE_MS) this.save();
   }
 
   get thisMonthBytes(): number {
     this.#rollOver();
-    return this.#bytes;
+    return this.#savedBytes + this.#unsavedBytes;
   }
 
   /** A write error does not stop the island: counting continues in memory. */
   save(): void {
     this.#savedMs = this.#nowMs();
-    if (this.#bytes === this.#savedBytes) return;
+    if (this.#unsavedBytes === 0) return;
     try {
-      if (!this.#isLoaded) this.#load();
-      writeFileAtomic(this.#file, `${JSON.stringify({ month: this.#month, bytes: this.#bytes })}\n`);
-      this.#savedBytes = this.#bytes;
+      this.#load();
+      const bytes = this.thisMonthBytes;
+      writeFileAtomic(this.#file, `${JSON.stringify({ month: this.#month, bytes })}\n`);
+      [this.#savedBytes, this.#unsavedBytes] = [bytes, 0];
       this.#isFailing = false;
     } catch (error) {
       if (!this.#isFailing) this.#say(`This month's data usage could not be saved: ${String(error)}`);
@@ -66,18 +67,14 @@ export class DataMeter {
 
   #load(): void {
     const stored = readOrSetAside(this.#file, storedSchema, this.#say, "This month's data usage restarts from zero.");
-    this.#isLoaded = true;
-    if (stored?.month !== this.#month) return;
-    this.#bytes += stored.bytes;
-    this.#savedBytes = stored.bytes;
+    if (stored?.month === this.#month) this.#savedBytes = stored.bytes;
   }
 
   #rollOver(): void {
     const month = monthOf(this.#nowMs());
     if (month === this.#month) return;
     this.#month = month;
-    this.#bytes = 0;
-    this.#savedBytes = Number.NaN;
+    [this.#savedBytes, this.#unsavedBytes] = [0, 0];
   }
 }
 

@@ -12,6 +12,7 @@ import {
 } from '../../energy/sources/index.ts';
 import { LIVE_STEP_MS } from '../../energy/sources/services.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { DataMeter } from './data-usage.ts';
 import { withServerRates } from './server-rates.ts';
 
 /** A site's grid and weather data, refreshed in the background so that the policy never waits for a web service. */
@@ -79,6 +80,11 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
       cacheFolder: path.join(folder, 'sources'),
       env: process.env,
       say,
+      onBytes(bytes) {
+        const meter = new DataMeter(folder, Date.now, say);
+        meter.add(bytes);
+        meter.save();
+      },
     },
   );
   let intensity: IntensityFigures = {};

@@ -24,6 +24,7 @@ export interface Answers {
   readonly trainW: number;
   readonly mode: Mode;
   readonly idleOnly: boolean;
+  readonly monthlyDataGB?: number | undefined;
 }
 
 export function siteText(
@@ -43,6 +44,7 @@ export function siteText(
     trainW,
     mode,
     idleOnly,
+    monthlyDataGB,
   }: Answers,
   meters: readonly Readonly<Record<string, unknown>>[] = [],
   evcc?: { readonly host: string; readonly port: number },
@@ -95,6 +97,7 @@ export function siteText(
     `  mode: ${mode}`,
     `  idleOnly: ${idleOnly}`,
   );
+  if (monthlyDataGB !== undefined) lines.push(`  monthlyDataGB: ${monthlyDataGB}`);
   if (batteryWh > 0) {
     const stop = Math.min(90, Math.max(30, reservePercent + 10));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(95, stop + 20))}`, `  batteryStopPercent: ${stop}`);

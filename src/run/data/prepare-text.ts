@@ -3,10 +3,12 @@ import { namedTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
 import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { namedFieldsOf } from '../../data/named-fields.ts';
+import { ReadingReport } from '../../data/reading-report.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { SINGLE_PRECISION_READER } from '../../data/text/field-names.ts';
 import { newestReaderFor, readersFor } from '../../data/text/reader-version.ts';
+import { refuseZeroVerdicts } from '../../data/text/record-checks.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { readsSinglePrecision } from '../../data/text/unpack.ts';
 import { distinctIds, targetsIn } from '../../data/token-stream.ts';
@@ -127,7 +129,11 @@ export async function readText(
   announce('reading');
   let corpus = await openJobCorpus(asked, files, options, validation);
   if (isNew) await refuseUnlearnedLabels(asked, corpus.training.files);
-  const notices = isNew ? [...textNotices(asked, corpus, options), ...(await answerNotices(asked, corpus.files))] : [];
+  const report = new ReadingReport();
+  const notices = isNew
+    ? [...textNotices(asked, corpus, options, report), ...(await answerNotices(asked, corpus.files))]
+    : [];
+  refuseZeroVerdicts(report);
   const made = existing ?? trainTokenizer(asked, [corpus.training]);
   if (given === undefined && asked.tokenizer.chatTemplate !== undefined) {
     // The template changes how records are read, so the data are opened again.

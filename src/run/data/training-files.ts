@@ -1,8 +1,11 @@
 /** Keeps a run from resuming on other training data than it began with. */
+
 import { createHash } from 'node:crypto';
+import { storedJobOf } from '../../config/run-file.ts';
 import { namedData } from '../../data-loading/data-access.ts';
-import { isRemoteData } from '../../data-loading/data-files.ts';
+import { isRemoteData, trustedFiles } from '../../data-loading/data-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { fileSha256 } from '../../util/file-hash.ts';
 
@@ -22,9 +25,7 @@ export async function trainingHash(
   labels = '',
 ): Promise<string | undefined> {
   if (isNew ? job.data.private || namedData(job).every(isRemoteData) : stored === undefined) return undefined;
-  const all = createHash('sha256').update(labels);
-  for (const file of files) all.update(await fileSha256(file));
-  const current = all.digest('hex');
+  const current = await hashFiles(files, labels);
   if (isNew || stored === current) return current;
   const named = namedData(job);
   throw new HelioError(
@@ -32,4 +33,19 @@ export async function trainingHash(
     `The training data (${named.slice(0, 3).join(', ')}${named.length > 3 ? ' …' : ''}) have changed since the run began. It would skip or repeat records, and might train on its validation data.`,
     "Restore the files, or start a new run. To continue anyway, delete their trainingSha256 from the run's preparation.json.",
   );
+}
+
+async function hashFiles(files: readonly string[], labels = ''): Promise<string> {
+  const all = createHash('sha256').update(labels);
+  for (const file of files) all.update(await fileSha256(file));
+  return all.digest('hex');
+}
+
+/** Whether the text or table files of a stored run have changed. Other data are compared only when it resumes. */
+export async function hasOtherTrainingData(folder: string): Promise<boolean> {
+  const preparation = readPreparationFile(folder);
+  const stored = preparation && 'trainingSha256' in preparation ? preparation.trainingSha256 : undefined;
+  if (stored === undefined) return false;
+  const job = storedJobOf(folder);
+  return !('images' in job.data) && stored !== (await hashFiles(trustedFiles(job, folder)));
 }

@@ -55,7 +55,7 @@ export interface SessionResources {
 const SERVICE_RESTART = 1012;
 
 /** Ways in which a session ends while the run continues elsewhere or later. */
-export type SessionEnd = 'handed-over' | 'interrupted' | 'discarded';
+export type SessionEnd = 'handed-over' | 'interrupted' | 'paused' | 'discarded';
 
 /** @returns the summary, or undefined if the session was handed over or discarded */
 export async function runUntilEnded(
@@ -99,12 +99,15 @@ export async function runUntilEnded(
     const ending = await Promise.race([server.ended, left]).finally(() => closeCheckpoints(parts));
     isOver = typeof ending !== 'string';
     if (typeof ending === 'string') {
-      if (ending === 'interrupted') await server.validateNewest();
+      const savesModel = ending === 'interrupted' || ending === 'paused';
+      if (savesModel) await server.validateNewest();
+      if (ending === 'paused') server.pause();
       await (ending === 'discarded' ? server.close(SERVICE_RESTART) : server.suspend());
       costs.close();
       await journal.close();
-      if (ending !== 'interrupted') return await store.close().then(() => undefined);
-      return await concluded({ kind: 'end', status: 'interrupted', reason: 'its host was stopped' });
+      if (!savesModel) return await store.close().then(() => undefined);
+      const reason = ending === 'paused' ? 'its host paused it' : 'its host was stopped';
+      return await concluded({ kind: 'end', status: 'interrupted', reason });
     }
     // A run that was stopped or has failed still verifies, because the findings decide who is paid. Ending the session,
     // or stopping a run that already waits for the checks, leaves them to the resumed run.

@@ -44,6 +44,7 @@ import { issuedIn, revokeUnrecorded, voidedByRestore } from '../../run-folder/in
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
+import type { HelioError } from '../../util/errors.ts';
 import type { Say } from '../../util/notices.ts';
 import { VERSION } from '../../util/package.ts';
 import { BestModel } from '../checkpoints/best-model.ts';
@@ -58,6 +59,7 @@ import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
+import { siteSizeError } from '../prepare/site-size.ts';
 import { HubPusher } from '../publish/hub-pusher.ts';
 import { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { openTrackers, type Trackers } from '../trackers/trackers.ts';
@@ -135,7 +137,7 @@ export interface RunHandle {
   interrupt(): void;
   /** Ends this session cleanly, so that another process can resume the run. */
   handOver(): void;
-  /** Like {@link handOver}, but the islands also stop training until the run is resumed. */
+  /** Like {@link interrupt}, but the islands also stop training until the run is resumed. */
   pause(): void;
   /** Ends this session without a checkpoint. Used before any training, to restart with different tensors. */
   discard(): void;
@@ -169,8 +171,12 @@ export async function startRun(
   const isWorthIt = (waitedMs: number): boolean =>
     performance.now() - leftMs < SHUTDOWN_RETRY_MS &&
     (waitedMs < STORE_FAILOVER_MS || options.isRoomElsewhere?.() !== true);
-  const parts = await openParts(await restoreSession(opened, port, options, isWorthIt), since);
-  const over = runUntilEnded(parts, left.promise, scoring.signal);
+  const session = await restoreSession(opened, port, options, isWorthIt);
+  const parts = await openParts(session, since);
+  const over = runUntilEnded(parts, left.promise, scoring.signal).then((summary) => {
+    if (session.started.refusal !== undefined) throw session.started.refusal;
+    return summary;
+  });
   return {
     ...parts,
     over: parts.trackers?.closeAfter(over) ?? over,
@@ -179,10 +185,7 @@ export async function startRun(
       parts.server.requestStop();
     },
     interrupt: () => left.resolve('interrupted'),
-    pause: () => {
-      parts.server.pause();
-      left.resolve('handed-over');
-    },
+    pause: () => left.resolve('paused'),
     handOver: () => left.resolve('handed-over'),
     discard: () => left.resolve('discarded'),
   };
@@ -201,8 +204,12 @@ interface Session
   /** The costs of the earlier sessions. */
   readonly earlier: Costs | undefined;
   readonly tellOperator: (sentence: string) => void;
-  /** Has no server until the coordinator has replayed its log. No island is connected before that. */
-  readonly started: { server?: RunServer };
+  readonly started: {
+    /** Absent until the coordinator has replayed its log. No island is connected before that. */
+    server?: RunServer;
+    /** Why the run was stopped before it trained. */
+    refusal?: HelioError;
+  };
 }
 
 /** The parts that the coordinator calls. */
@@ -341,6 +348,7 @@ async function openServices(session: Session): Promise<Services> {
     restorePoints,
     trusted,
     requiresStepChecks: options.requiresStepChecks,
+    fail: (error) => session.started.server?.fail(error),
   });
   return { checkpoints, bestModel, shards, restorePoints, hashing, checks, bases, writeLogs };
 }
@@ -408,6 +416,12 @@ function startCoordinator(
           hasMerged = true;
           const names = allIslands(started.server.state.islands).map(({ name }) => name);
           for (const notice of unusedWeightNotices(job, names)) say(notice);
+        }
+        const refusal = record.kind === 'examples' && !hasMerged && siteSizeError(prepared, record);
+        if (refusal && started.refusal === undefined) {
+          started.refusal = refusal;
+          // The sites must exit: one that waited for the resumed run would keep the short learning rate schedule.
+          queueMicrotask(() => server.requestStop());
         }
         // Captured here, because islands disconnect as soon as they learn that the run has finished.
         if (record.kind === 'phase' && record.phase === 'finished')

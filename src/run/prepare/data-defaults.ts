@@ -2,6 +2,7 @@
  * The defaults that follow from a run's data: how its records become sequences, and the facts from which its settings
  * are resolved.
  */
+
 import type { DataFacts } from '../../config/defaults/facts.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { DEFAULT_EPOCHS, stepsPerEpoch } from '../../config/defaults/length-defaults.ts';
@@ -133,8 +134,6 @@ export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly str
   if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
     notices.push(`Another stop condition ends the run before stop.epochs ${asked.stop.epochs}.`);
   if (isStreamed(job)) notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
-  if (job.data.private && hasDefaultLength(asked))
-    notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");
   const isBounded = !isEndless(job.stop.steps) || job.stop.tokens !== undefined;
   const isOverlong = !job.data.private && !('table' in job.data) && isBounded && epochs > MANY_EPOCHS;
   if (isOverlong && !hasDefaultLength(asked) && asked.stop.epochs === undefined)

@@ -33,6 +33,7 @@ import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
 import { dataFactsOf, describeChoices, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
 import { prepareClassifier } from './prepare-classifier.ts';
+import { assumedLengthNotice, hasAssumedLength } from './site-size.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices } from './work-defaults.ts';
 
@@ -66,6 +67,8 @@ export interface PreparedRun {
   readonly answeredRecords?: DataSummary['answeredRecords'];
   /** For a new run whose settings follow from its data: a line that names them. */
   readonly chosen?: string;
+  /** A new federation whose length is a default, which may be too short for its sites. */
+  readonly hasAssumedLength?: boolean;
   /** Notices about features that the keys of a new run's file have turned off or selected. */
   readonly keyEffects?: readonly string[];
   /** Notices about defaults that the user may not expect. */
@@ -173,6 +176,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       answeredRecords: data.answeredRecords,
       readings: data.readings,
       ...(isChosen && { chosen: describeChoices(job, model, data) }),
+      ...(isNew && hasAssumedLength(asked) && { hasAssumedLength: true }),
       ...(isNew && { defaults: resolved!.defaults, keyEffects: resolved!.notices }),
       notices: [
         ...(base?.notices ?? []),
@@ -180,6 +184,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
         ...split.notices,
         ...(isNew ? hubNotices : []),
         ...(isChosen ? [...validationSizeNotices(job, data.records), ...lengthNotices(asked, job, data)] : []),
+        ...(isNew && hasAssumedLength(asked) ? [assumedLengthNotice(job)] : []),
         ...(isNew ? warmUpNotices(job, data) : []),
         ...(preparation === undefined ? vocabularyNotices(job, model) : []),
         ...totalStepsNotices(asked, job),

@@ -112,6 +112,8 @@ export interface VerificationOptions {
   readonly data?: DataSource | undefined;
   readonly restorePoints?: RestorePoints | undefined;
   readonly trusted?: TrustedGradient | undefined;
+  /** Ends the run, before work is paid that the host cannot check. */
+  readonly fail?: (error: HelioError) => void;
   /** Refuses rented islands that cannot commit to steps, if the run can be verified. */
   readonly requiresStepChecks?: boolean | undefined;
 }
@@ -130,6 +132,12 @@ export function startVerification(options: VerificationOptions): Verification | 
   const repeatsRounds = isSameBasis && canRepeatRounds(job, trainedCount);
   const isSame = earlier.stepInputs === undefined ? isSameBasis : hasSameInputs(earlier.stepInputs, job, files);
   if (!isSame || (data === undefined && !repeatsRounds)) {
+    if (job.market?.allowUnverified !== true)
+      throw new HelioError(
+        'HELIO-1001',
+        'The run file or its data has changed, so the work of rented islands can no longer be checked.',
+        'Undo the change. To pay the held work and all later work without checks, set market.allowUnverified: true.',
+      );
     say('rented work is no longer verified, and held work is paid: the run file or its data has changed');
     return void endStepChecks(folder, earlier);
   }
@@ -161,6 +169,7 @@ export function startVerification(options: VerificationOptions): Verification | 
     startStepChecks({
       ...{ ...common, run, folder, data, requireSameData, trusted },
       prepared: prepared as BuiltinRun,
+      onUnable: job.market?.allowUnverified ? undefined : (why) => options.fail?.(uncheckedError(why)),
       base: () => baseOf(prepared, checksFolder),
       findings: findings.steps.islands,
       keep(found) {
@@ -206,6 +215,13 @@ function chancesIn(folder: string): (invitation: string) => number | undefined {
 
 /** Total parameters of the rounds queued for recomputation. Each takes 12 to 16 bytes. */
 const MAX_QUEUED_PARAMETERS = 200e6;
+
+const uncheckedError = (why: string): HelioError =>
+  new HelioError(
+    'HELIO-5003',
+    `The host cannot check the rented work, so the run has stopped: ${why.replace(/\.?$/, '.')}`,
+    'Resume it once the host is repaired. To pay without checks, set market.allowUnverified: true.',
+  );
 
 const changed = (): HelioError =>
   new HelioError('HELIO-1003', "The run's data changed during training.", 'Restore the original data.');

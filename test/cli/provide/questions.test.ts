@@ -50,14 +50,16 @@ describe('the location', () => {
 describe('questions on a terminal', () => {
   it('repeats a question after an invalid answer, and drops no input line', async () => {
     const lines = ['', 'Atlantiss', 'Berlin', '8 kW', '', '', 'none', '', '300 W', 'sun-battery', 'sun-only'];
+    lines.push('none', '1,500 GB');
     const { answers, shown } = await typed(lines);
     expect(answers).toMatchObject({ placeLabel: 'Berlin, DE', roofW: 8_000, batteryWh: 0, trainW: 300, mode: 'sun' });
+    expect(parseSite(siteText(answers), 'site.yaml').policy.monthlyDataGB).toBe(1_500);
     expect(shown).toMatch(/Atlantiss is not in the list of towns.*\nWhere is the home\?/);
     expect(shown).toContain('sun-and-battery needs a battery');
   });
 
   it('asks for the longitude after a latitude', async () => {
-    const { answers } = await typed(['48', '7.85', '', '', '', '', '']);
+    const { answers } = await typed(['48', '7.85', '', '', '', '', '', '']);
     expect(answers).toMatchObject({ latitudeDeg: 48, longitudeDeg: 7.85, mode: 'always' });
   });
 

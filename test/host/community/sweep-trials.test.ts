@@ -7,7 +7,7 @@ import { openDatabase } from '../../../src/host/community/database.ts';
 import { type JobRecord, NO_PROGRESS, type Outcome, trialIdOf } from '../../../src/host/community/job-record.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { rankingOf } from '../../../src/host/community/successive-halving.ts';
-import { judgeTrial, passOnBudget } from '../../../src/host/community/sweep-trials.ts';
+import { judgeTrial, keepSpending, passOnBudget } from '../../../src/host/community/sweep-trials.ts';
 import type { Command } from '../../../src/market/core/model/commands.ts';
 import type { Market } from '../../../src/market/core/model/state.ts';
 import { MarketHost } from '../../../src/market/server/market-host.ts';
@@ -163,4 +163,14 @@ it('charges no more than the budget for a round that cost more', async () => {
   expect(world.market.leases.get(lease)!.billedMicro).toBe(1_000);
   expect(await budgets.settle(job)).toMatchObject({ spentMicro: 100 });
   expect(await budgets.available(payer)).toBe(1e6 - 100);
+});
+
+it('keeps what deleted trials have spent in a trial that remains', async () => {
+  const { store, fund, end } = await openSweep(3);
+  await fund();
+  for (const [index, spentMicro] of [19, 30].entries()) {
+    const { id } = await end(index, PRUNED, spentMicro);
+    await keepSpending(store, await store.update(id, () => ({ stage: 'deleting' })));
+  }
+  expect((await store.trialsOf(SWEEP)).map(({ trial }) => trial!.deletedMicro)).toEqual([49]);
 });

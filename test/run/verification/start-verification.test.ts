@@ -34,12 +34,14 @@ it('verifies islands whose invitation requires it, including invitations created
   expect([checks!.isChecked('friend'), checks!.isChecked('rented')]).toEqual([false, true]);
 });
 
-it('stops verifying after the run file or the data has changed', () => {
+it('stops verifying after a change of the run file or the data only if the tenant allows that', () => {
   writeFindings(folder, { ...findingsIn(folder), basis: basisOf(begin().prepared) });
+  const market = { allowUnverified: true };
   expect(begin().checks).toBeDefined();
-  expect(begin({ stop: { steps: 900 } }).checks).toBeUndefined();
+  expect(() => begin({ stop: { steps: 900 } })).toThrow(/can no longer be checked/);
+  expect(begin({ stop: { steps: 900 }, market }).checks).toBeUndefined();
   writeFileSync(path.join(folder, 'text.txt'), 'that is the question');
-  expect(begin().checks).toBeUndefined();
+  expect(begin({ market }).checks).toBeUndefined();
   expect(said).toEqual(Array(2).fill(expect.stringContaining('has changed')));
 });
 

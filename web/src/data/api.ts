@@ -24,7 +24,8 @@ const noResponse = (): ApiError =>
     title: 'The host is not responding',
     status: 0,
     detail: 'The host may have stopped, or the connection was lost. This page retries automatically.',
-    remedy: 'heliotrope serve',
+    // A tenant or a visitor cannot start the host.
+    ...(['localhost', '127.0.0.1', '[::1]'].includes(location.hostname) && { remedy: 'heliotrope serve' }),
   });
 
 /** A request with its own `signal` has no timeout. @throws ApiError */

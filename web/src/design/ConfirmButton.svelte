@@ -32,12 +32,33 @@
   let busy = $state(false);
   let problem = $state<Problem>();
 
+  /** The fields as they were when the dialog opened. Empty once the action has succeeded. */
+  let before: (readonly [HTMLInputElement, string, boolean])[] = [];
+
+  function open() {
+    const fields = dialog!.querySelectorAll<HTMLInputElement>('input:not([type=file]), select, textarea');
+    before = [...fields].map((field) => [field, field.value, field.checked]);
+    dialog!.showModal();
+  }
+
+  /** The fields are bound to the caller's state, which follows these events. */
+  function discardInput() {
+    problem = undefined;
+    for (const [field, value, checked] of before) {
+      if (field.value === value && field.checked === checked) continue;
+      Object.assign(field, { value, checked });
+      if (field.type === 'radio' && !checked) continue;
+      for (const type of ['input', 'change']) field.dispatchEvent(new Event(type, { bubbles: true }));
+    }
+  }
+
   async function confirm(event: SubmitEvent) {
     event.preventDefault();
     busy = true;
     problem = undefined;
     try {
       await act();
+      before = [];
       dialog?.close();
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -48,9 +69,9 @@
   }
 </script>
 
-<button type="button" class="button" onclick={() => dialog?.showModal()}><Icon name={icon} />{name}</button>
+<button type="button" class="button" onclick={open}><Icon name={icon} />{name}</button>
 
-<dialog bind:this={dialog} aria-label={question}>
+<dialog bind:this={dialog} aria-label={question} onclose={discardInput}>
   <h2>{question}</h2>
   <p>{consequence}</p>
   <form onsubmit={confirm}>

@@ -80,6 +80,7 @@
   }
   header {
     display: flex;
+    flex-wrap: wrap;
     align-items: center;
     gap: var(--s4);
     min-height: 3.5rem;

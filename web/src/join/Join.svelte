@@ -77,7 +77,7 @@
     } catch (error) {
       // While training, the island reports connection problems itself. Drop the advice to start the host, which a
       // visitor cannot do.
-      if (error instanceof ApiError && !island.isRunning) problem = { ...error.problem, ...(error.problem.status === 0 ? { remedy: undefined } : {}) };
+      if (error instanceof ApiError && !island.isRunning) problem = { ...error.problem, ...(error.problem.status === 0 ? { remedy: undefined } : { title: 'This invitation does not work' }) };
     }
   }
   // When the run ends, its host may exit within seconds, so the final figures are fetched at once.

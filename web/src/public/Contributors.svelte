@@ -1,14 +1,15 @@
 <script lang="ts">
+  import { shareTexts } from '../data/share.ts';
   import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
-  import { compact, percent, UNITS } from '../charts/curves.ts';
+  import { compact, UNITS } from '../charts/curves.ts';
 
   const { view }: { view: PublicRun } = $props();
   const { contributors, otherTokens } = $derived(view);
-  const total = $derived(contributors.reduce((sum, { tokens }) => sum + tokens, otherTokens));
+  const shares = $derived(shareTexts([...contributors.map(({ tokens }) => tokens), otherTokens]));
 </script>
 
-{#snippet amounts(tokens: number)}
-  <td class="number">{compact(tokens)}</td><td class="number">{percent(tokens / Math.max(1, total))}</td>
+{#snippet amounts(tokens: number, share: string)}
+  <td class="number">{compact(tokens)}</td><td class="number">{share}</td>
 {/snippet}
 
 <div>
@@ -25,10 +26,10 @@
               {#if name === null}<span class="muted">Anonymous</span>{:else}<bdi>{name}</bdi>{/if}
               {#if region !== null}<bdi class="muted small">{region}</bdi>{/if}
             </td>
-            {@render amounts(tokens)}
+            {@render amounts(tokens, shares[i]!)}
           </tr>
         {/each}
-        {#if otherTokens > 0}<tr><td class="muted">All others</td>{@render amounts(otherTokens)}</tr>{/if}
+        {#if otherTokens > 0}<tr><td class="muted">All others</td>{@render amounts(otherTokens, shares.at(-1)!)}</tr>{/if}
       </tbody>
     </table>
     <p class="muted small">Contributors choose their own names, and are anonymous unless they give one.</p>

@@ -58,16 +58,24 @@ export const isOnProbation = ({ state }: Transition, island: Island): boolean =>
       runStepOf(state) < probationStep,
   );
 
-/** The uses of an invitation that are taken. A machine that keeps returning must not use up a shared one. */
+/**
+ * The uses of an invitation that are taken. A machine that keeps returning must not use up a shared one.
+ * @param key of the machine that joins. If it has left, it keeps its place under a new name.
+ */
 export function usesTaken(
   state: Pick<RunState, 'islands' | 'suspended'>,
   { id, uses }: { readonly id: string; readonly uses: number },
+  key: string,
 ): number {
   const taken = countOf(state.islands.byInvitation, id);
-  if (uses <= MAX_PERSONAL_USES || taken < uses) return taken;
+  if (taken < uses) return taken;
+  const invited = allIslands(state.islands).filter(({ invitation }) => invitation === id);
+  const own = invited.filter((island) => island.key === key);
+  if (own.length > 0 && own.every(({ status }) => status === 'gone')) return uses - 1;
+  if (uses <= MAX_PERSONAL_USES) return taken;
   const isFaulty = ({ name, status, conduct }: Island): boolean =>
     suspensionOf(state, name) !== undefined || (status === 'gone' && conduct?.hasFailed === true);
-  return taken - allIslands(state.islands).filter((island) => island.invitation === id && isFaulty(island)).length;
+  return taken - invited.filter(isFaulty).length;
 }
 
 /**

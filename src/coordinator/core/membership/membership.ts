@@ -97,10 +97,7 @@ export function joinRejection(
       'Too many islands have joined with this invitation and left again.',
       'Rejoin with the --name and --state of an earlier island, or ask the host for a new invitation.',
     );
-  if (usesTaken(state, invitation) < invitation.uses) return null;
-  // A machine that has left keeps its place under a new name.
-  const own = allIslands(islands).filter((each) => each.key === key && each.invitation === invitation.id);
-  if (own.length > 0 && own.every(({ status }) => status === 'gone')) return null;
+  if (usesTaken(state, invitation, key) < invitation.uses) return null;
   return refused(
     `The invitation is used up: its limit was ${invitation.uses}.`,
     'Ask the host for another: `heliotrope invite`.',

@@ -13,9 +13,13 @@ export interface CheckQueueOptions {
   /** Frees the engine, after an error or when the queue has been empty for a while. */
   readonly rest: () => Promise<void>;
   readonly say: Say;
+  /** Called when the host has failed to run several checks in a row. */
+  readonly onUnable?: ((why: string) => void) | undefined;
 }
 
 const MAX_ATTEMPTS = 2;
+/** Skipping fewer only lowers the share of the work that is sampled. */
+const MAX_SKIPPED_IN_A_ROW = 3;
 /** Checks of one island that may overtake those of others. */
 const MAX_IN_A_ROW = 16;
 /** Starting an engine can take longer than a check. */
@@ -28,6 +32,7 @@ export class CheckQueue {
   #working: Promise<void> | undefined;
   #restTimer: NodeJS.Timeout | undefined;
   #lastError = '';
+  #skippedInARow = 0;
   #isClosed = false;
 
   constructor(options: CheckQueueOptions) {
@@ -81,17 +86,20 @@ export class CheckQueue {
   }
 
   async #attempt(queued: QueuedCheck): Promise<Verdict | 'skipped' | undefined> {
-    const { check, rest, say } = this.#options;
+    const { check, rest, say, onUnable } = this.#options;
     for (let attempt = 1; !this.#isClosed; attempt++) {
       try {
-        return await check(queued);
+        const verdict = await check(queued);
+        if (verdict !== undefined) this.#skippedInARow = 0;
+        return verdict;
       } catch (error) {
         await rest();
         if (attempt < MAX_ATTEMPTS || this.#isClosed) continue;
         const message = error instanceof Error ? error.message : String(error);
         if (message !== this.#lastError)
-          say(`the host cannot verify some rented work, which is paid unchecked: ${message}`, 'verification-failed');
+          say(`the host skips a check that it cannot run: ${message}`, 'verification-failed');
         this.#lastError = message;
+        if (++this.#skippedInARow >= MAX_SKIPPED_IN_A_ROW) onUnable?.(message);
         return 'skipped';
       }
     }

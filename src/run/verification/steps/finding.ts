@@ -27,6 +27,8 @@ const stepAccountSchema = z.object({
    * unless excused. `excusableTokens` is the work that passed checks can still excuse.
    */
   rounding: z.object({ doubtedTokens: counter, costTokens: counter, excusableTokens: counter }).exactOptional(),
+  /** The forfeits of unanswered checks, which are pending while passed checks may still excuse them. */
+  lost: z.object({ tokens: counter, excusedTokens: counter }).exactOptional(),
   periodCount: counter,
   /** The periods that are not released. `endTokens` is `mergedTokens` at a period's end. */
   periods: z.array(

@@ -8,7 +8,7 @@ import { StepVerifier, type StepVerifierOptions } from './step-verifier.ts';
 
 export interface StepChecksOptions
   extends Omit<HostRecomputerOptions, 'prepared'>,
-    Pick<StepVerifierOptions, 'restorePoints' | 'chanceOf' | 'findings' | 'keep' | 'random'> {
+    Pick<StepVerifierOptions, 'restorePoints' | 'chanceOf' | 'findings' | 'keep' | 'random' | 'onUnable'> {
   readonly run: string;
   readonly prepared: BuiltinRun;
   /** The run's folder. */

@@ -12,6 +12,8 @@ const MAX_UNVERIFIED_LEAD = 8;
  * island fake a quarter of its steps.
  */
 const PASSES_PER_EXCUSE = 3;
+/** This many excuse an unanswered check, as after a power cut. An island can evade that share of its checks for free. */
+const PASSES_PER_LOST = 24;
 
 /** `lost`: the island did not answer. `skipped`: the host could not recompute it, which is not the island's fault. */
 export type Outcome = 'passed' | 'inconclusive' | 'lost' | 'skipped';
@@ -53,15 +55,17 @@ export function settle(account: StepAccount, id: string, outcome: Outcome, dista
   // The work that this check stands for: the steps from one challenge to the next.
   const tokens = challenge.forfeitTokens / 2;
   account.rounding ??= { doubtedTokens: 0, costTokens: 0, excusableTokens: 0 };
-  const { rounding } = account;
+  account.lost ??= { tokens: 0, excusedTokens: 0 };
+  const { rounding, lost } = account;
   if (outcome === 'passed' && challenge.isStep) {
     period.passed++;
     account.passed++;
     rounding.excusableTokens += Math.ceil(tokens / PASSES_PER_EXCUSE);
+    lost.excusedTokens += Math.floor(challenge.forfeitTokens / PASSES_PER_LOST);
   }
   if (outcome === 'passed' || outcome === 'skipped') return;
   account.unverified++;
-  if (outcome === 'lost') account.forfeitedTokens += challenge.forfeitTokens;
+  if (outcome === 'lost') lost.tokens += challenge.forfeitTokens;
   else if (roundingShare === undefined) {
     period.inconclusive++;
     // Leaving out a share s of each step gives a distance of about √s, and this takes back that share of the pay.
@@ -83,6 +87,8 @@ function chargeUnexcused(account: StepAccount): void {
   account.forfeitedTokens += Math.round(costTokens * (1 - excusedTokens / doubtedTokens));
   account.rounding = { doubtedTokens: 0, costTokens: 0, excusableTokens: excusableTokens - excusedTokens };
 }
+
+const unexcusedTokens = ({ lost }: StepAccount): number => (lost ? Math.max(0, lost.tokens - lost.excusedTokens) : 0);
 
 export const isEvading = ({ passed, unverified }: StepAccount): boolean => unverified >= passed + MAX_UNVERIFIED_LEAD;
 
@@ -106,11 +112,14 @@ export function release(account: StepAccount, isFinal: boolean): readonly number
     released.push(number);
   }
   if (isFinal && account.periods.length === 0) {
+    account.forfeitedTokens += unexcusedTokens(account);
+    delete account.lost;
     account.releasedTokens = account.mergedTokens;
     // An island that returns has no payment at stake, so it is challenged as often as a new one.
     account.steps = 0;
   }
-  account.payableTokens = Math.max(account.payableTokens, account.releasedTokens - account.forfeitedTokens);
+  const dueTokens = account.releasedTokens - account.forfeitedTokens - unexcusedTokens(account);
+  account.payableTokens = Math.max(account.payableTokens, dueTokens);
   return released;
 }
 

@@ -146,7 +146,8 @@ export class StepLedger {
 
   lose(key: string, id: string, why: string): void {
     const { forfeitTokens } = this.accountOf(key)!.open.find((each) => each.id === id)!;
-    this.#options.say(`${this.#findings.get(key)!.island} is not paid for ${count(forfeitTokens, 'token')}: ${why}`);
+    const [{ island }, tokens] = [this.#findings.get(key)!, count(forfeitTokens, 'token')];
+    this.#options.say(`${island} is not paid for ${tokens}, unless its other checks excuse it: ${why}`);
     this.settle(key, id, 'lost');
   }
 

@@ -27,7 +27,7 @@ import { AnswerParts } from './answer-parts.ts';
 import { Challenger, type ChallengerOptions } from './challenger.ts';
 import type { Verdict } from './check-answer.ts';
 import type { Challenge } from './check-files.ts';
-import { CheckQueue, type QueuedCheck } from './check-queue.ts';
+import { CheckQueue, type CheckQueueOptions, type QueuedCheck } from './check-queue.ts';
 import type { Finding, StepAccount } from './finding.ts';
 import { addChallenge, isEvading } from './step-account.ts';
 import { StepLedger, type StepLedgerOptions } from './step-ledger.ts';
@@ -35,6 +35,7 @@ import { StepLedger, type StepLedgerOptions } from './step-ledger.ts';
 export interface StepVerifierOptions extends StepLedgerOptions, ChallengerOptions {
   readonly check: (challenge: Challenge, answer: Uint8Array) => Promise<Verdict>;
   readonly rest: () => Promise<void>;
+  readonly onUnable?: CheckQueueOptions['onUnable'];
   readonly chanceOf: (invitation: string) => number | undefined;
 }
 
@@ -73,6 +74,7 @@ export class StepVerifier implements StepChecks {
       onVerdict: ({ key, id }, verdict) => this.#ledger.addVerdict(key, id, verdict),
       rest: options.rest,
       say: options.say,
+      onUnable: options.onUnable,
     });
   }
 

@@ -22,7 +22,22 @@ it('groups the checks of one island, drops from the busiest, and skips a check t
   expect(queue.dropOne(0.99)).toEqual({ key: 'b', id: 'b3' });
   await vi.waitFor(() => expect(queue.length).toBe(0));
   expect(verdicts).toEqual(['a1', 'a2', 'b1', 'b2 skipped']);
-  expect(said).toEqual([expect.stringMatching(/paid unchecked: no PyTorch/)]);
+  expect(said).toEqual([expect.stringMatching(/cannot run: no PyTorch/)]);
+  await queue.close();
+});
+
+it('gives up at the third check in a row that the host cannot run', async () => {
+  const [done, unable]: [string[], string[]] = [[], []];
+  const queue = new CheckQueue({
+    check: async ({ id }) => (id === 'ok' ? { outcome: 'passed' } : Promise.reject(new Error(id))),
+    onVerdict: async ({ id }) => void done.push(id),
+    rest: async () => {},
+    say: () => {},
+    onUnable: (why) => unable.push(why),
+  });
+  for (const id of ['a', 'b', 'ok', 'c', 'd', 'e']) queue.add({ key: 'k', id });
+  await vi.waitFor(() => expect(done).toHaveLength(6));
+  expect(unable).toEqual(['e']);
   await queue.close();
 });
 

@@ -126,6 +126,6 @@ it('makes the pending checks after a failover, and excuses only an answer that t
   await expect.poll(after.finding).toMatchObject({ stood: 2, pending: 0, forfeitedTokens: 0 });
   after.commit(3, {});
   after.verifier.onUnanswerable('odd', after.finding().account!.open[0]!.id);
-  expect(after.finding().forfeitedTokens).toBeGreaterThan(0);
+  expect(after.finding().account!.lost!.tokens).toBeGreaterThan(0);
   expect(files.isReplica).toBe(false);
 });

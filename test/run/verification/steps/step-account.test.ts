@@ -48,7 +48,8 @@ it('holds all payment while a challenge is open, and pays in full once it has pa
 });
 
 it.each([
-  { outcome: 'lost', count: 1, payable: 4_000 },
+  // Each pass excuses a 24th of the 2,000 tokens that a lost check costs.
+  { outcome: 'lost', count: 1, payable: 4_000 + 5 * 83 },
   { outcome: 'lost', count: 9, payable: 0 },
   { outcome: 'inconclusive', count: 5, payable: 10_000 },
   { outcome: 'inconclusive', count: 6, payable: 0 },
@@ -92,6 +93,17 @@ it.each([
     expect(account.payableTokens).toBe(1_000 * (2 + passes) - forfeited);
   },
 );
+
+it('keeps the pay of an unanswered check pending, and pays it once enough later checks have passed', () => {
+  const { account, work } = island();
+  work(2, 'lost');
+  work(34, 'passed');
+  release(account, false);
+  expect([account.payableTokens, forfeitedOf(account)]).toEqual([32_000 - (4_000 - 34 * 83), 0]);
+  work(15, 'passed');
+  release(account, true);
+  expect([account.payableTokens, forfeitedOf(account)]).toEqual([51_000, 0]);
+});
 
 it('lets passed checks excuse only once', () => {
   const { account, work } = island();

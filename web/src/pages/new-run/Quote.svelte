@@ -1,4 +1,6 @@
 <script lang="ts">
+  import { postJson } from '../../data/api.ts';
+  import { poll } from '../../data/resource.svelte.ts';
   import { untrack } from 'svelte';
   import type { JobQuote } from '../../../../src/api-schemas/community.ts';
   import { againstOneMachine, roundedCostRange, verificationText, verificationTitle, waitingText } from '../../../../src/api-schemas/quote-text.ts';
@@ -40,6 +42,14 @@
       clearTimeout(timer);
       stale.abort();
     };
+  });
+
+  // Machines may join meanwhile. The shown quote stays until the answer arrives.
+  poll(async () => {
+    const shown = form.quote;
+    if (shown === undefined || shown.endsAtS !== null) return;
+    const answer = await postJson<JobQuote>('/v1/quotes', form.jobRequest()).catch(() => shown);
+    if (form.quote === shown) form.quote = answer;
   });
 
   const known = <T,>(value: T | null, text: (value: T) => string): string => (value === null ? 'unknown' : text(value));

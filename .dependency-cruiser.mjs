@@ -64,7 +64,7 @@ export const ALLOWED_IMPORTS = {
 const layers = Object.entries(ALLOWED_IMPORTS).map(([folder, allowed]) => ({
   name: `imports-of-${folder}`,
   from: { path: `^src/${folder}/` },
-  to: { path: '^(src/[^/]+/|bench/|test/|deprecated/)', pathNot: `^src/(${[folder, ...allowed].join('|')})/` },
+  to: { path: '^(src/[^/]+/|bench/|test/)', pathNot: `^src/(${[folder, ...allowed].join('|')})/` },
 }));
 
 const rules = [

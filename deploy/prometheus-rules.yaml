@@ -10,7 +10,7 @@ groups:
       - alert: HeliotropeRunFailed
         expr: heliotrope_runs{state="failed"} > 0
         annotations:
-          summary: 'A run has failed. Find it with `heliotrope run list`.'
+          summary: 'A run has failed. Find it with `heliotrope runs status`.'
       - alert: HeliotropeFault
         expr: increase(heliotrope_faults_total[15m]) > 0
         annotations:

@@ -69,7 +69,7 @@ const islands =
       const alive = processes.members;
       if (alive.length === 0 || processes.over) continue;
       const name = alive[random.integer(alive.length)]!;
-      const awayMs = 1_000 + random.integer(5_000) + (faults % 6 === 1 ? 1000 * SERVE_DEFAULTS.lease : 0);
+      const awayMs = 1_000 + random.integer(5_000) + (faults % 6 === 1 ? 1000 * SERVE_DEFAULTS.heartbeatTimeout : 0);
       const kind = ['kill', 'pause', 'cut'][faults++ % 3];
       console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
       if (kind === 'kill') void processes.killIsland(name, awayMs);

@@ -142,7 +142,7 @@ def in_run(node: str, sizes: Mapping[str, Any], islands: int, end_s: float) -> l
                 "serve",
                 file,
                 "--jsonl",
-                "--parent",
+                "--exit-on-stdin-close",
                 *where,
             ],
             stdin=subprocess.PIPE,

@@ -50,7 +50,9 @@ class Doubler:
 
 
 def options_of(state: Path, link: str = "") -> Options:
-    return Options(link, "studio", state, False, 1, "cpu", "process", patience_s=1, step_timeout_s=60)
+    return Options(
+        link, "studio", state, False, 1, "cpu", "process", reconnect_timeout_s=1, step_timeout_s=60
+    )
 
 
 def test_processes_share_arrays_and_notice_an_exit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,8 +6,6 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, rmSync, unlinkSync } from 'node:fs';
 import path from 'node:path';
 import { findNode, installNode, ROOT } from '../../bin/runtime.mjs';
-import { removeForwarding, writeForwarding } from '../forwarding.mjs';
-import { listExports } from './exports.mjs';
 import { installSubset } from './install-subset.mjs';
 import { pruneDependencies } from './packages.mjs';
 
@@ -50,21 +48,15 @@ async function build() {
   // Types are checked by `npm test`.
   const compile = ['node_modules/typescript/bin/tsc', '--project', 'tsconfig.build.json', '--noCheck'];
   check(spawnSync(node, ['scripts/build/build-web.mjs'], { cwd: ROOT, stdio }), 'building the dashboard');
-  writeForwarding(ROOT);
   // Each further checker would infer the same types for the declarations, and Go collects garbage eagerly by default.
   const compiled = spawnSync(node, [...compile, '--checkers', '1'], {
     cwd: ROOT,
     stdio,
     env: { GOGC: '400', GOMEMLIMIT: '1500MiB', ...env },
   });
-  const isTemporaryClone = path.basename(ROOT).startsWith('git-clone');
-  // `postpack` cleans up after `npm pack`, and npm deletes its clone of a git URL. A linked clone must stay unchanged.
-  const isPacked = /^(pack|publish)$/.test(env.npm_command ?? '') || isTemporaryClone;
-  if (!isPacked || compiled.status !== 0) removeForwarding(ROOT);
   check(compiled, 'compiling src/');
   check(spawnSync(node, ['scripts/build/bundle.mjs', '--package'], { cwd: ROOT, stdio }), 'bundling the program');
-  if (isPacked) listExports(ROOT);
-  if (isTemporaryClone) pruneDependencies();
+  if (path.basename(ROOT).startsWith('git-clone')) pruneDependencies();
 }
 
 const isOwnInstall = isRoot(env.npm_config_local_prefix) && /^(ci|install|update|rebuild)/.test(env.npm_command ?? '');

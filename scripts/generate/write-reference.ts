@@ -9,7 +9,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Command, Option } from 'commander';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
-import { ALIASES, COMMAND_ALIASES, FLAG_ALIASES, OPTION_ALIASES } from '../../src/util/aliases.ts';
+import { ALIASES } from '../../src/util/aliases.ts';
 import type { ErrorCode } from '../../src/util/errors.ts';
 import { defaultsPage } from './defaults-page.ts';
 import { ERROR_REMEDIES } from './error-remedies.ts';
@@ -109,27 +109,13 @@ function renamedPage(): string {
     [`| Old name | Standard name | ${heading} |`, '| --- | --- | --- |']
       .concat(rows.map(([old, standard, place]) => `| \`${old}\` | \`${standard}\` | ${place} |`))
       .join('\n');
-  return page('Renamed keys, flags and options', 'src/util/aliases.ts', [
+  return page('Renamed keys', 'src/util/aliases.ts', [
     wrap(
       'The old names keep working. Giving both names of one setting is an error. Stored runs, the wire protocol and the result of `loadRunFile` use the old names.',
     ),
-    '## Keys',
     table(
       'File',
       ALIASES.map(({ old, standard, scope }) => [old, standard, scope]),
-    ),
-    '## Flags',
-    table(
-      'Commands',
-      FLAG_ALIASES.map(({ old, standard, commands }) => [old, standard, commands.join(', ')]),
-    ),
-    '## Commands',
-    COMMAND_ALIASES.map(({ old, standard }) => `- \`${old}\` is now \`${standard}\`.`).join('\n'),
-    '## Options of the TypeScript API',
-    wrap('`maxUp` and `maxDown` are in bit/s. Every other old option has the unit of its standard name.'),
-    table(
-      'Function',
-      OPTION_ALIASES.map(({ old, standard, operation }) => [old, standard, operation]),
     ),
   ]);
 }

@@ -25,7 +25,7 @@ const HOME = ['--yes', '--lat', '48', '--lon', '8', '--time-zone', 'Europe/Berli
 /** A finished run, an interrupted run with the state of its island, and an archive of the interrupted run. */
 async function writeRuns(writer: Writer, hasServices: boolean) {
   const finished = await writer.json(['train', writer.write('finished.yaml', tinyRunFile(40))]);
-  if (hasServices) await writer.start(['provide', ...HOME, '--roof', '8kW', '--battery', '10kWh']).succeeds();
+  if (hasServices) await writer.start(['provide', ...HOME, '--pv-peak', '8kW', '--battery', '10kWh']).succeeds();
   const file = writer.write('interrupted.yaml', tinyRunFile(INTERRUPTED_STEPS));
   const host = writer.start(['serve', file, '--port', '0', '--no-lan', '--tls', 'self-signed', '--jsonl']);
   const link = await host.link();
@@ -47,7 +47,7 @@ async function writeMarket(writer: Writer) {
   const market = writer.start(['market', 'serve', '--port', '0', '--runs', 'market']);
   const url = ['--market', await market.prints(/--market '([^']+)'/)];
   const as = (who: string) => ({ HELIOTROPE_HOME: path.join(writer.folder, who) });
-  const offer = ['--threads', '1', '--price', '5', '--notice', '1s', '--roof', 'none'];
+  const offer = ['--threads', '1', '--price', '5', '--grace-period', '1s', '--pv-peak', 'none'];
   const provider = writer.start(['provide', ...url, ...HOME, ...offer], as('provider'));
   await provider.prints(/offered as/);
   const { key } = await writer.json(['market', 'status', ...url], as('tenant'));
@@ -75,7 +75,7 @@ async function writeCluster(writer: Writer) {
     const host = writer.start(['serve', ...stores, '--port', '0', '--no-lan', '--data-root', '.'], s3.environment);
     await host.prints(/hosting the runs/);
     const file = writer.write('shared.yaml', tinyRunFile(INTERRUPTED_STEPS));
-    const { invitation } = await writer.json(['run', 'submit', file, '--runs', 'cluster-host']);
+    const { invitation } = await writer.json(['runs', 'submit', file, '--runs', 'cluster-host']);
     const island = writer.start(['join', invitation, '--name', 'barn', '--threads', '1', '--state', 'barn']);
     await client.connect();
     const query = 'SELECT 1 FROM helio_checkpoints WHERE committed = 1';

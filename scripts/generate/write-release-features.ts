@@ -44,7 +44,7 @@ async function interrupt(name: RunName, environment?: NodeJS.ProcessEnv): Promis
 async function upload(name: string, body: string): Promise<object> {
   const host = writer.start(['serve', '--port', '0', '--no-lan', '--runs', 'app']);
   const origin = await host.prints(/(http:\/\/(?:127\.0\.0\.1|localhost):\d+)/);
-  const { token } = await writer.json(['token', 'make', '--name', 'fixture', '--role', 'operator', '--runs', 'app']);
+  const { token } = await writer.json(['token', 'create', '--name', 'fixture', '--role', 'operator', '--runs', 'app']);
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/octet-stream' };
   const response = await fetch(`${origin}/v1/files?path=${encodeURIComponent(name)}`, { method: 'PUT', headers, body });
   if (!response.ok) throw new Error(`The upload failed: ${await response.text()}`);

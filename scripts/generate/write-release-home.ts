@@ -29,7 +29,7 @@ try {
   const { suspendService } = await writer.load<typeof Suspend>('src/provider/setup/suspend-service.ts');
   const { launchersFor } = await writer.load<typeof Launchers>('scripts/build/launchers.mjs');
   const [state, site, { version }] = [at('home'), at('home/site'), writer.release];
-  await writer.start('provide --yes --lat 48 --lon 8 --time-zone Europe/Berlin --roof 8kW'.split(' ')).succeeds();
+  await writer.start('provide --yes --lat 48 --lon 8 --time-zone Europe/Berlin --pv-peak 8kW'.split(' ')).succeeds();
 
   writeServiceManager(at('bin'));
   process.env.PATH = at('bin');

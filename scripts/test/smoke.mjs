@@ -56,7 +56,7 @@ async function ended(command, status = 0) {
   return command.stdout;
 }
 
-/** Stops a command that was started with `--parent`. */
+/** Stops a command that was started with `--exit-on-stdin-close`. */
 function stop(command) {
   command.child.stdin.end();
   return ended(command, 130);
@@ -91,7 +91,7 @@ function runFile(name, steps) {
 
 /** Hosts a run that lasts until the host's stdin is closed. */
 async function host(name) {
-  const serve = start('serve', runFile(name, 1e7), '--port', '0', '--no-lan', '--parent');
+  const serve = start('serve', runFile(name, 1e7), '--port', '0', '--no-lan', '--exit-on-stdin-close');
   // Command Prompt has no single quotes.
   const quote = process.platform === 'win32' ? '"' : "'";
   return { serve, link: await said(serve, new RegExp(`heliotrope join ${quote}(http[^'"]+)${quote}`)) };
@@ -115,13 +115,14 @@ const STEPS = {
   async 'serve a run of the same name, join it, stop both gracefully and resume'() {
     const { serve, link } = await host('tiny');
     assert.equal(summaryOf('tiny-1').status, 'finished');
-    const join = () => start('join', link, '--name', 'attic', '--device', 'cpu', '--threads', '1', '--parent');
+    const join = () =>
+      start('join', link, '--name', 'attic', '--device', 'cpu', '--threads', '1', '--exit-on-stdin-close');
     const first = join();
     await logged('tiny', 'merged at step');
     await stop(serve);
     await ended(first);
     const logLength = eventsOf('tiny').length;
-    const [resumed, second] = [start('serve', '--resume', 'tiny', '--no-lan', '--parent'), join()];
+    const [resumed, second] = [start('serve', '--resume', 'tiny', '--no-lan', '--exit-on-stdin-close'), join()];
     await logged('tiny', 'merged at step', logLength);
     assert.match(eventsOf('tiny'), /attic restored checkpoint/);
     await stop(second);

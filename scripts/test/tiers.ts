@@ -38,7 +38,6 @@ const REPOSITORY_CHECKS: readonly string[] = [
   'test/no-text-matching.test.ts',
   'test/combinations/validation.test.ts',
   'test/compat/public-interface.test.ts',
-  'test/compat/released-arguments.test.ts',
   'test/scripts/tiers.test.ts',
 ];
 

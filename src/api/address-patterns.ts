@@ -1,5 +1,3 @@
-/** @deprecated Use `PUBLIC_ADDRESS`. */
-export const HOST_AND_PORT = /^(\[[\da-f:.]+\]|[\w.-]+)(:\d{1,5})?$/i;
 /** An address to put into links: HOST, HOST:PORT, or a URL without a path. */
 export const PUBLIC_ADDRESS = /^(https?:\/\/(?=[^/]+\/?$)|(?=[^/]+$))(\[[\da-f:.]+\]|[\w.-]+)(:\d{1,5})?\/?$/i;
 /** The value of a browser's Origin header. */

@@ -8,8 +8,8 @@ import { siteFolder } from '../util/state-folder.ts';
 export interface SharedStores {
   readonly store?: string;
   readonly blobs?: string;
-  readonly mostRuns?: number;
-  readonly reachedAt?: readonly string[];
+  readonly maxRuns?: number;
+  readonly peerAddress?: readonly string[];
 }
 
 export interface ServeOptions extends TlsOptions, SharedStores {
@@ -30,15 +30,15 @@ export interface ServeOptions extends TlsOptions, SharedStores {
   readonly market?: string;
   readonly lan: boolean;
   /** Seconds without any island after which a run fails. Default: it waits, unless `train` started its islands. */
-  readonly wait?: number | undefined;
-  readonly lease: number;
+  readonly idleTimeout?: number | undefined;
+  readonly heartbeatTimeout: number;
   /** Seconds for which the host keeps serving the result and the dashboard after the run ends. */
   readonly linger?: number;
-  readonly storePatience: number;
+  readonly storeTimeout: number;
   /** The host's upload bandwidth limit in bit/s. */
   readonly maxUp?: number;
   readonly jsonl?: boolean;
-  readonly parent?: boolean;
+  readonly exitOnStdinClose?: boolean;
   /** Set by `train`, which starts all islands on this machine. */
   readonly localIslands?: boolean;
 }
@@ -62,10 +62,10 @@ export const hostOptions = (
   lan: options.lan,
   hasLocalIslands: options.localIslands,
   tls: { ...options, tls: tlsChoice({ host, ...at }) },
-  gatherS: options.wait ?? GATHER_S,
-  waitsForIslands: options.wait === undefined && options.localIslands !== true,
-  leaseS: options.lease,
-  storePatienceS: options.storePatience,
+  gatherS: options.idleTimeout ?? GATHER_S,
+  waitsForIslands: options.idleTimeout === undefined && options.localIslands !== true,
+  leaseS: options.heartbeatTimeout,
+  storePatienceS: options.storeTimeout,
   up: bandwidthLimiter(options.maxUp),
   store: options.store,
   blobs: options.blobs,

@@ -1,6 +1,6 @@
 /**
- * The options that have no effect in some modes of their command, for the CLI and the public API. They cause warnings,
- * because earlier releases accepted them. A test requires that every option of every command is classified.
+ * The options that have no effect in some modes of their command, for the CLI and the public API. They cause
+ * warnings. A test requires that every option of every command is classified.
  */
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
@@ -48,14 +48,15 @@ const GREEDY_DECODING: readonly Rule[] = [
 
 const hostsOneRun = ({ argument, resume, settings, data, set }: Call): boolean =>
   isSet(argument ?? resume ?? settings ?? data ?? set);
-const isForRent = ({ market, price, prices, notice }: Call): boolean => [market, price, prices, notice].some(isSet);
+const isForRent = ({ market, price, prices, gracePeriod }: Call): boolean =>
+  [market, price, prices, gracePeriod].some(isSet);
 const isLink = ({ argument }: Call): boolean => String(argument).includes('://');
 
 export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   train: [
     {
       names: [
-        ...['stand', 'market', 'maxCarbon', 'maxPrice', 'prefer', 'minSpeed', 'minUplink', 'minReliability'],
+        ...['keepOpen', 'market', 'maxCarbon', 'maxPrice', 'prefer', 'minSpeed', 'minUplink', 'minReliability'],
         ...['region', 'attribute', 'signedBy', 'hours', 'sdl'],
       ],
       when: ({ on }) => on === undefined,
@@ -84,17 +85,17 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     },
     { names: ['market'], when: hostsOneRun, why: 'on a host of one run', or: 'rent with `heliotrope market order`' },
     {
-      names: ['mostRuns', 'reachedAt'],
+      names: ['maxRuns', 'peerAddress'],
       when: ({ store, blobs }) => !isSet(store) || !isSet(blobs),
       why: 'unless hosts share --store and --blobs',
     },
     {
-      names: ['mostRuns', 'reachedAt'],
+      names: ['maxRuns', 'peerAddress'],
       when: (call) => hostsOneRun(call) && !isSet(call.standby),
       why: 'on a host of one run without --standby',
     },
     {
-      names: ['storePatience'],
+      names: ['storeTimeout'],
       // A resumed run remembers its stores.
       when: (call) => isSet(call.argument) && ![call.store, call.blobs, call.continue, call.standby].some(isSet),
       why: 'without --store or --blobs',
@@ -109,15 +110,15 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
         ...['name', 'threads', 'device', 'engine', 'yes', 'state', 'site', 'contract', 'data', 'epsilon', 'dataCache'],
         ...[
           'at',
-          'patience',
+          'reconnectTimeout',
           'evaluate',
           'role',
           'fetch',
           'compare',
-          'parent',
+          'exitOnStdinClose',
           'quiet',
           'trace',
-          'uplink',
+          'bindAddress',
           'listen',
           'maxUp',
         ],
@@ -145,7 +146,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   ],
   provide: [
     overriddenBy('uninstall', [
-      ...['terminal', 'name', 'town', 'lat', 'lon', 'timeZone', 'roof', 'tilt', 'facing', 'exportLimit', 'battery'],
+      ...['terminal', 'name', 'town', 'lat', 'lon', 'timeZone', 'pvPeak', 'tilt', 'facing', 'exportLimit', 'battery'],
       ...[
         'reserve',
         'quiet',
@@ -159,21 +160,32 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
         'tokenFile',
         'market',
       ],
-      ...['price', 'prices', 'notice', 'threads', 'region', 'uplink', 'attribute', 'parent', 'device', 'engine'],
+      ...[
+        'price',
+        'prices',
+        'gracePeriod',
+        'threads',
+        'region',
+        'uplink',
+        'attribute',
+        'exitOnStdinClose',
+        'device',
+        'engine',
+      ],
       ...['force', 'install', 'gridRegion'],
     ]),
     needs('uninstall', ['keepKey']),
     { names: ['region', 'uplink', 'attribute'], when: (call) => !isForRent(call), why: 'without --market' },
-    overriddenBy('install', ['parent']),
+    overriddenBy('install', ['exitOnStdinClose']),
     {
-      names: ['threads', 'parent'],
+      names: ['threads', 'exitOnStdinClose'],
       when: (call) => !isForRent(call) && ![call.page, call.lan, call.port].some(isSet),
       why: 'without --market or --page',
     },
     {
       names: ['tilt', 'facing'],
-      when: ({ roof, meter, homeAssistant, evcc }) =>
-        roof === undefined ? [meter, homeAssistant, evcc].some(isSet) : !/[1-9]/.test(String(roof)),
+      when: ({ pvPeak, meter, homeAssistant, evcc }) =>
+        pvPeak === undefined ? [meter, homeAssistant, evcc].some(isSet) : !/[1-9]/.test(String(pvPeak)),
       why: 'without the peak power of the solar panels',
       or: 'set --pv-peak',
     },
@@ -186,9 +198,9 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   ],
   export: [{ names: ['type'], when: ({ format }) => format !== 'gguf', why: 'without --format gguf' }],
   invite: [
-    overriddenBy('list', ['role', 'expires', 'uses', 'revoke', 'andIslands']),
+    overriddenBy('list', ['role', 'expires', 'uses', 'revoke', 'evict']),
     overriddenBy('revoke', ['role', 'expires', 'uses']),
-    needs('revoke', ['andIslands']),
+    needs('revoke', ['evict']),
     { names: ['uses'], when: ({ role }) => role === 'verifier', why: 'with --role verifier' },
     { names: ['uses', 'expires'], when: ({ role }) => role === 'worker', why: 'with --role worker' },
   ],
@@ -211,19 +223,10 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
 /**
  * Warnings for a command line.
  * @param given the options that the user set, as opposed to defaults
- * @param flags the flags that are spelled differently from the keys of their values, by key
  */
-export const flagWarnings = (
-  command: string,
-  call: Call,
-  given: readonly string[],
-  flags: Readonly<Record<string, string>> = {},
-): readonly string[] =>
-  noEffectWarnings(
-    OPTION_RULES[command] ?? [],
-    given,
-    call,
-    (name) => flags[name] ?? flagOf(call[name] === false ? `no-${name}` : name),
+export const flagWarnings = (command: string, call: Call, given: readonly string[]): readonly string[] =>
+  noEffectWarnings(OPTION_RULES[command] ?? [], given, call, (name) =>
+    flagOf(call[name] === false ? `no-${name}` : name),
   );
 
 const namesSetIn = (options: object): readonly string[] =>

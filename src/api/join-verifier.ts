@@ -36,7 +36,7 @@ export async function joinAsVerifier(
   const preferred = prefersPyTorch ? await findPyTorch('this machine verifies with it') : undefined;
   if (preferred !== undefined) log(`verifying with PyTorch on ${preferred.device}`);
   const threads = options.threads ?? availableParallelism();
-  const routes = routesOf(link, options.uplink ?? []);
+  const routes = routesOf(link, options.bindAddress ?? []);
   const hub = baseFromHub(routes, { kind: 'delivered' }, environment, log);
   const ownLink = openIslandLink(options, undefined, log);
   try {
@@ -48,7 +48,7 @@ export async function joinAsVerifier(
       baseCache: new BaseCache(baseCacheFolder(stateFolder(environment))),
       fromHub: (source, from) => hub?.(source, from, ownLink.down),
       down: ownLink.down,
-      patienceS: options.patience,
+      patienceS: options.reconnectTimeout,
       log,
       signal,
     });

@@ -81,10 +81,10 @@ export async function joinRun(
     options.contract === undefined
       ? undefined
       : await followContract(options.contract, identity, log, () => revoked.abort());
-  const routes = routesOf(link, options.uplink ?? [], options.streams);
+  const routes = routesOf(link, options.bindAddress ?? [], options.streams);
   const threads = options.threads ?? availableParallelism();
   const hello = { name, identity, invitation: link.invitation, software: `heliotrope ${VERSION}`, threads, data };
-  const island = { ...hello, contract, routes, patienceS: options.patience, log, signal };
+  const island = { ...hello, contract, routes, patienceS: options.reconnectTimeout, log, signal };
 
   const selecting = { ...context, say: withoutRepeats(log), signal, threads };
   const selection = await firstSelection(options, selecting, island);

@@ -15,9 +15,9 @@ import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { PUBLIC_ADDRESS, WEB_ORIGIN } from './address-patterns.ts';
+import { asCommandOptions } from './command-options.ts';
 import type { OperationContext } from './context.ts';
 import { optionWarnings } from './ignored-options.ts';
-import { withOldNames } from './option-aliases.ts';
 import type { OperationName } from './task.ts';
 import type * as api from './types.ts';
 
@@ -30,7 +30,6 @@ const text = z.string().min(1);
 const flag = z.boolean();
 const integer = (min: number, max: number) => z.int().min(min).max(max);
 const number = (min: number, max: number) => z.number().min(min).max(max);
-const bitsPerS = z.number().min(50_000);
 const mbitPerS = z.number().min(0.05);
 const device = z.enum(DEVICE_OPTIONS);
 const engine = z.enum(ENGINE_OPTIONS);
@@ -70,17 +69,13 @@ const trainOptions = optionsOf<api.TrainOptions>({
   speed: text,
 });
 
-/** One schema for an option's standard name and its deprecated name. */
-const named = <Name extends string, Schema>(standard: Name, old: Name, schema: Schema) =>
-  ({ [standard]: schema, [old]: schema }) as Record<Name, Schema>;
-
 const serveOptions = optionsOf<api.ServeOptions>({
   ...{ runs: text, islands, continue: flag, lan: flag, store: text, blobs: text },
   ...{ host: text, port: integer(0, 65_535), tls: z.enum(['self-signed', 'none']), tlsCert: text, tlsKey: text },
-  ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS },
-  ...named('idleTimeoutS', 'wait', number(1, 1e7)),
-  ...named('heartbeatTimeoutS', 'lease', number(1, 3_600)),
-  ...named('lingerS', 'linger', number(0, 3.2e9)),
+  ...{ maxUplinkMbitPerS: mbitPerS },
+  idleTimeoutS: number(1, 1e7),
+  heartbeatTimeoutS: number(1, 3_600),
+  lingerS: number(0, 3.2e9),
   announce: z.array(z.string().regex(PUBLIC_ADDRESS, 'expected HOST:PORT, or https://HOST without a path')),
   trustProxy: z.array(text),
   allowOrigin: z.array(z.string().regex(WEB_ORIGIN, 'expected an origin such as https://example.org')),
@@ -98,11 +93,11 @@ const joinOptions = optionsOf<api.JoinOptions>({
     engine,
     yes: flag,
   },
-  ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS, maxDownlinkMbitPerS: mbitPerS, maxDown: bitsPerS },
+  ...{ maxUplinkMbitPerS: mbitPerS, maxDownlinkMbitPerS: mbitPerS },
   publicName: text,
   publicRegion: text,
-  ...named('dataCacheGB', 'dataCache', number(0, 1e6)),
-  ...named('reconnectTimeoutS', 'patience', number(0, 1e7)),
+  dataCacheGB: number(0, 1e6),
+  reconnectTimeoutS: number(0, 1e7),
   listen: z.union([integer(1_024, 65_535), z.literal(false)], 'expected a port from 1024 to 65535, or false'),
 });
 
@@ -127,18 +122,18 @@ const planOptions = optionsOf<api.PlanOptions>({
   ...{ islands: z.any(), device: group.device, devices: group.devices, tokensPerS: group.tokensPerS },
   ...{ lora: integer(1, 1_024), quantization: z.enum(['nf4', 'int8', 'none']) },
   ...{ tokens: z.number().positive(), loss: number(0, 100) },
-  ...named('sequenceLength', 'context', integer(1, 1e8)),
-  ...named('uplinkMbitPerS', 'up', group.uplinkMbitPerS),
-  ...named('downlinkMbitPerS', 'down', group.downlinkMbitPerS),
-  ...named('roundTripMs', 'latency', group.roundTripMs),
-  ...named('hostBandwidthMbitPerS', 'hostLink', z.number().positive()),
-  ...named('hostMergeSpeed', 'hostSpeed', number(0.01, 1e6)),
-  ...named('deadlineS', 'deadline', number(1, 3.2e9)),
-  ...named('objective', 'for', z.enum(['time', 'cost', 'carbon'])),
-  ...named('gCO2ePerKWh', 'carbon', group.gCO2ePerKWh),
-  ...named('pricePerKWh', 'powerPrice', group.pricePerKWh),
-  ...named('rentPerHour', 'rent', group.rentPerHour),
-  ...named('hoursPerDay', 'hours', group.hoursPerDay),
+  sequenceLength: integer(1, 1e8),
+  uplinkMbitPerS: group.uplinkMbitPerS,
+  downlinkMbitPerS: group.downlinkMbitPerS,
+  roundTripMs: group.roundTripMs,
+  hostBandwidthMbitPerS: z.number().positive(),
+  hostMergeSpeed: number(0.01, 1e6),
+  deadlineS: number(1, 3.2e9),
+  objective: z.enum(['time', 'cost', 'carbon']),
+  gCO2ePerKWh: group.gCO2ePerKWh,
+  pricePerKWh: group.pricePerKWh,
+  rentPerHour: group.rentPerHour,
+  hoursPerDay: group.hoursPerDay,
 });
 
 /** Splits a `RunSource` into the CLI's run file argument and its `resume` option. */
@@ -198,7 +193,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   },
 
   async serve(input, given, task): Promise<api.RunResult | undefined> {
-    const { runs = task.runs, ...chosen } = withOldNames('serve', serveOptions(given));
+    const { runs = task.runs, ...chosen } = asCommandOptions(serveOptions(given));
     const context = { ...task, runs: path.resolve(runs) };
     const { runOriginOf, SERVE_DEFAULTS, serveRun, storedResult } = await import('./serve.ts');
     const { file, ...resume } = await runSourceOf(input, chosen.islands);
@@ -220,7 +215,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   },
 
   async join(input, given, context): Promise<api.JoinResult | undefined> {
-    const [invitation, options] = [parse(text, input, 'invitation'), withOldNames('join', joinOptions(given))];
+    const [invitation, options] = [parse(text, input, 'invitation'), asCommandOptions(joinOptions(given))];
     for (const warning of optionWarnings('join', invitation, options)) context.notify(warning);
     const { joinRun } = await import('./join.ts');
     const { JOIN_DEFAULTS } = await import('./join/options.ts');
@@ -265,7 +260,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
       input,
       'model',
     );
-    const options = withOldNames('plan', planOptions(given));
+    const options = asCommandOptions(planOptions(given));
     const islands = Array.isArray(options.islands)
       ? parseGroups(options.islands)
       : String(

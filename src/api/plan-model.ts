@@ -27,13 +27,13 @@ export interface ModelOptions {
   /** The rank of a LoRA fine-tune. `quantization` implies one. */
   readonly lora?: number;
   readonly quantization?: BaseFormat;
-  readonly context?: number;
+  readonly sequenceLength?: number;
 }
 
 const FINE_TUNE = { rank: 8, context: 2_048, batch: 8 } as const;
 
 /** @param model text such as `107B`, a config.json, or a folder with one @throws HelioError HELIO-1006 */
-export function sizeOf(model: string, { lora, quantization, context }: ModelOptions): ModelSize {
+export function sizeOf(model: string, { lora, quantization, sequenceLength: context }: ModelOptions): ModelSize {
   const isLora = (lora ?? quantization) !== undefined;
   if (!existsSync(model)) {
     if (!(parseAmount(model) > 0))

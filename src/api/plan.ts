@@ -29,22 +29,22 @@ export interface PlanOptions extends ModelOptions {
   /** Uplink bandwidth of each island in Mbit/s. */
   readonly up?: number;
   readonly down?: number;
-  readonly hostLink: number;
+  readonly hostBandwidth: number;
   /** Round-trip time to the host in milliseconds. */
   readonly latency?: number;
-  readonly hostSpeed: number;
+  readonly hostMergeSpeed: number;
   readonly tokens?: number;
   readonly loss?: number;
   /** Seconds within which the run must finish. */
   readonly deadline?: number;
-  readonly for: Goal;
+  readonly objective: Goal;
   readonly carbon?: number;
   readonly powerPrice?: number;
   readonly rent?: number;
   readonly hours?: number;
 }
 
-export const PLAN_DEFAULTS = { hostLink: 10_000, hostSpeed: 1, for: 'time' } as const;
+export const PLAN_DEFAULTS = { hostBandwidth: 10_000, hostMergeSpeed: 1, objective: 'time' } as const;
 
 /** As on the command line, or with the island groups themselves. */
 type PlanInput = Omit<PlanOptions, 'islands'> & { readonly islands: string | readonly DescribedIslands[] };
@@ -81,8 +81,8 @@ export function planTraining(model: string, options: PlanInput, notify: Operatio
     // 20 tokens per parameter is compute-optimal (Chinchilla, arXiv 2203.15556).
     until: options.loss === undefined ? { tokens: options.tokens ?? 20 * size.parameters } : { loss: options.loss },
     groups: groupsOf(options, notify),
-    host: { bitsPerS: 1e6 * options.hostLink, numbersPerS: options.hostSpeed * MEASURED_NUMBERS_PER_S },
-    goal: options.for,
+    host: { bitsPerS: 1e6 * options.hostBandwidth, numbersPerS: options.hostMergeSpeed * MEASURED_NUMBERS_PER_S },
+    goal: options.objective,
     deadlineS: options.deadline,
   };
   const found = findPlan(question);

@@ -18,7 +18,7 @@ import { abbreviatedList } from '../util/format.ts';
 import type { OperationContext } from './context.ts';
 import { hostOptions, listenAddress, type ServeOptions } from './host-options.ts';
 
-export const SERVE_DEFAULTS = { lan: true, lease: 15, storePatience: 86_400 } as const;
+export const SERVE_DEFAULTS = { lan: true, heartbeatTimeout: 15, storeTimeout: 86_400 } as const;
 
 type Hooks = Pick<HostRunOptions, 'stop' | 'interrupt' | 'handOver' | 'onSummary' | 'cluster' | 'emit'>;
 

@@ -113,14 +113,6 @@ export interface ServeOptions extends TaskOptions {
   readonly blobs?: string;
   /** Limit on total upload bandwidth, in Mbit/s. */
   readonly maxUplinkMbitPerS?: number;
-  /** @deprecated Use `idleTimeoutS`. */
-  readonly wait?: number;
-  /** @deprecated Use `heartbeatTimeoutS`. */
-  readonly lease?: number;
-  /** @deprecated Use `lingerS`. */
-  readonly linger?: number;
-  /** @deprecated Use `maxUplinkMbitPerS`. This option is in bit/s. */
-  readonly maxUp?: number;
 }
 
 /** Options of `join`. */
@@ -169,14 +161,6 @@ export interface JoinOptions extends TaskOptions {
   readonly maxUplinkMbitPerS?: number;
   /** Download bandwidth limit, in Mbit/s. */
   readonly maxDownlinkMbitPerS?: number;
-  /** @deprecated Use `dataCacheGB`. */
-  readonly dataCache?: number;
-  /** @deprecated Use `reconnectTimeoutS`. */
-  readonly patience?: number;
-  /** @deprecated Use `maxUplinkMbitPerS`. This option is in bit/s. */
-  readonly maxUp?: number;
-  /** @deprecated Use `maxDownlinkMbitPerS`. This option is in bit/s. */
-  readonly maxDown?: number;
 }
 
 /** Options of `simulate`. */
@@ -229,30 +213,6 @@ export interface PlanOptions extends TaskOptions {
   readonly rentPerHour?: number;
   /** Hours per day in which energy is available. Default: 24. */
   readonly hoursPerDay?: number;
-  /** @deprecated Use `sequenceLength`. */
-  readonly context?: number;
-  /** @deprecated Use `uplinkMbitPerS`. */
-  readonly up?: number;
-  /** @deprecated Use `downlinkMbitPerS`. */
-  readonly down?: number;
-  /** @deprecated Use `roundTripMs`. */
-  readonly latency?: number;
-  /** @deprecated Use `hostBandwidthMbitPerS`. */
-  readonly hostLink?: number;
-  /** @deprecated Use `hostMergeSpeed`. */
-  readonly hostSpeed?: number;
-  /** @deprecated Use `deadlineS`. */
-  readonly deadline?: number;
-  /** @deprecated Use `objective`. */
-  readonly for?: 'time' | 'cost' | 'carbon';
-  /** @deprecated Use `gCO2ePerKWh`. */
-  readonly carbon?: number;
-  /** @deprecated Use `pricePerKWh`. */
-  readonly powerPrice?: number;
-  /** @deprecated Use `rentPerHour`. */
-  readonly rent?: number;
-  /** @deprecated Use `hoursPerDay`. */
-  readonly hours?: number;
 }
 
 /**

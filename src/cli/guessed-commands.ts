@@ -1,7 +1,6 @@
 /** Rewrites the commands of Ollama and TRL whose meaning here is clear. No valid command line is changed. */
 import { statSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { COMMAND_ALIASES } from '../util/aliases.ts';
 import { orUndefined } from '../util/attempt.ts';
 
 const SYNONYMS = new Map(
@@ -28,10 +27,9 @@ export async function withOwnCommand(args: readonly string[]): Promise<readonly 
   return meant === undefined ? args : args.toSpliced(verb.index, 1, ...meant.split(' '));
 }
 
-/** `run MODEL` chats, and `serve RUN` serves a finished run for chat. Subcommands and run files come first. */
+/** `run MODEL` chats, and `serve RUN` serves a finished run for chat. Run files come first. */
 async function chatCommand(verb: string, name: string | undefined, runs: string): Promise<string | undefined> {
   if (!['run', 'serve'].includes(verb) || name === undefined || /^-|^help$|\.ya?ml$/i.test(name)) return undefined;
-  if (COMMAND_ALIASES.some(({ old }) => old === `${verb} ${name}`)) return undefined;
   if (orUndefined(() => !statSync(name).isDirectory())) return undefined;
   const { findRun } = await import('../run-folder/run-folder.ts');
   const folder = orUndefined(() => findRun(runs, name));

@@ -72,7 +72,6 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Storage:': 'state data-cache',
   },
   'runs submit': SUBMISSION,
-  'run submit': SUBMISSION,
   'community serve': {
     [EVERYDAY]:
       'host port providers free operator max-jobs grid-sources data-root require-step-checks no-require-step-checks',

@@ -14,7 +14,6 @@ import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import { type Registrar, tell } from './common/context.ts';
 import { warnOfIgnoredOptions } from './common/option-warnings.ts';
-import { isOldCommand, refuseBothNames } from './common/renamed.ts';
 import { explainRunLookup } from './common/run-lookup.ts';
 import { hintAtGuessedCommands, refuseHelpOfUnknownCommands } from './common/unknown-command.ts';
 import { groupCommands } from './help-groups.ts';
@@ -92,7 +91,7 @@ export function loadCommands(args?: readonly string[]): Promise<readonly Registe
     COMMAND_FILES.map(async ([names, load]): Promise<Register> => {
       if (isAll || names.some((name) => name === invoked)) return load();
       return ({ program }) => {
-        for (const name of names) program.command(name, { hidden: isOldCommand(name) });
+        for (const name of names) program.command(name, { hidden: name === 'run' || name === 'rules' });
       };
     }),
   );
@@ -133,7 +132,6 @@ export function programWith(commands: readonly Register[], finish: (status: numb
       visibleGlobalOptions: (self) => (self === program ? [] : program.options.filter(({ long }) => long !== '--json')),
     })
     .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
-    .hook('preAction', refuseBothNames)
     .hook('preAction', useIncludedExamples)
     .hook('preAction', explainRunLookup)
     .exitOverride();

@@ -14,8 +14,6 @@ import { permittedFiles } from './permitted-files.ts';
  */
 export const loadJobTask = async (entry: Entry, folder: string): Promise<Task> => confined(loadTask, entry, folder);
 
-/** @deprecated Use {@link loadJobTask}, which also reads workbooks and Parquet. */
-export const readJobTask = (entry: Entry, folder: string): Task => confined(readTask, entry, folder);
 
 type Entry = NonNullable<Job['tasks']>[number];
 
@@ -44,9 +42,6 @@ export async function checkJobTasks(
   return tasks.flatMap((task) => noticesOf(task, tokenizer, maxLength));
 }
 
-/** @deprecated Use {@link checkJobTasks}. */
-export const checkTasks = (job: Job, folder: string, tokenizer: Tokenizer, maxLength: number): readonly string[] =>
-  (job.tasks ?? []).flatMap((entry) => noticesOf(readJobTask(entry, folder), tokenizer, maxLength));
 
 const noticesOf = (task: Task, tokenizer: Tokenizer, maxLength: number): readonly string[] => [
   ...task.notices,

@@ -23,8 +23,6 @@ export interface Submission {
   readonly from?: string | undefined;
   /** Set for the job of a community server. */
   readonly sharing?: Sharing | undefined;
-  /** @deprecated Use `sharing`, with one island that hands over. */
-  readonly oneIslandSteps?: number | undefined;
 }
 
 /** How rented islands share a job. It overrides the run file's keys. */
@@ -87,8 +85,7 @@ export function refuseImagePaths({ data, model }: Job, input = model.classifier?
  * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
  */
 export async function submittedJob(submission: Submission, roots: readonly string[]): Promise<Job> {
-  const { file, name, from, oneIslandSteps: totalSteps } = submission;
-  const { sharing = totalSteps === undefined ? undefined : { islands: 1, handsOver: true, totalSteps } } = submission;
+  const { file, name, from, sharing } = submission;
   const find = (named: string, expands: boolean): string => {
     const wanted = from === undefined ? inRoots(named, roots) : path.resolve(from, inRoots(named, roots));
     const [found] = permittedFiles([wanted], roots, expands);

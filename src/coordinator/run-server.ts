@@ -274,8 +274,6 @@ export class RunServer {
     await this.#options.store.flush();
   }
 
-  /** @deprecated Use {@link awaitFinalReports}. */
-  readonly lastWords = (): Promise<void> => this.awaitFinalReports();
 
   /** Stops taking events, and waits for the queued effects. */
   async #finishWork(): Promise<void> {
@@ -392,7 +390,6 @@ export class RunServer {
       settings,
       steps: settings.steps,
       adminToken,
-      isAdminToken: options.isAdminToken,
       state: () => this.state,
       waiting: () => this.waiting,
       machines: () => this.machines,

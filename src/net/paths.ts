@@ -11,7 +11,7 @@ const ISLANDS = /^\/v1\/runs\/([^/]+)\/island$/;
 const COORDINATORS = /^\/v1\/runs\/([^/]+)\/coordinator(\/.+)$/;
 /** Paths that a coordinator handles. All others belong to the host. */
 const OWN =
-  /^\/(healthz|readyz|metrics|v1\/(status|join-requests|knocks|invitations|receipts|plan|lan|data|slices)(\/.*)?)$/;
+  /^\/(healthz|readyz|metrics|v1\/(status|join-requests|invitations|receipts|plan|lan|data|slices)(\/.*)?)$/;
 const OUTSIDE_V1 = /^\/(healthz|readyz|metrics)$/;
 
 /** Resolves the path of an island's WebSocket; undefined if it is not one. */

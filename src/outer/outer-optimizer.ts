@@ -14,8 +14,7 @@ export interface OuterStep extends Rates {
 
 /** The optimizer's `initialSecondMoment` method, under either of its names. */
 export function initialSecondMomentOf(optimizer: string): Optimizer['initialSecondMoment'] {
-  const { initialSecondMoment, secondAtFirst } = OUTER_OPTIMIZERS.get(optimizer);
-  return secondAtFirst ?? initialSecondMoment;
+  return OUTER_OPTIMIZERS.get(optimizer).initialSecondMoment;
 }
 
 /** Whether the optimizer has a second state array. */
@@ -56,5 +55,5 @@ export function outerStep(
 export function outerStepAlong(step: OuterStep, correlation: number | null): number | null {
   if (correlation === null) return null;
   const optimizer = OUTER_OPTIMIZERS.get(step.optimizer);
-  return (optimizer.along ?? optimizer.effectiveStepSize)?.call(optimizer, step, correlation) ?? null;
+  return optimizer.effectiveStepSize?.(step, correlation) ?? null;
 }

@@ -118,9 +118,6 @@ export const stateBytesPerDevice = (model: ModelSize, devices: number): number =
 export const fits = (model: ModelSize, devices: number, memoryBytes: number): boolean =>
   placementOf(model, { memoryBytes }, devices).fits;
 
-/** The fewest GPUs that fit the model, rounded up to a power of two. */
-export const fewestDevices = (model: ModelSize, memoryBytes: number): number =>
-  placementOf(model, { memoryBytes }).devices;
 
 /**
  * Global batch size in tokens: 0.292 · C^0.327, where C is the run's total FLOPs (DeepSeek LLM, arXiv 2401.02954,

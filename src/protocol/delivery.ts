@@ -164,5 +164,3 @@ export function rowShapeOf(index: ShardIndex, context: number): RowShape {
   return { type, maxLength, maxBytes, maxRows };
 }
 
-/** @deprecated Use {@link DataSplit}. */
-export type Part = DataSplit;

@@ -35,7 +35,6 @@ export const relayedUpdateSchema = z.object({
   hash,
   length: z.number().min(0),
 });
-export type RelayHeldUpdate = z.output<typeof relayedUpdateSchema>;
 
 /** Interval of a relay's link reports, which start once a transfer has lasted this long. */
 export const LINK_REPORT_INTERVAL_MS = 500;

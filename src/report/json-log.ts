@@ -45,8 +45,6 @@ export function jsonLog(): (line: ServeLine, run?: string) => void {
         return;
       }
       case 'join-request':
-        // Deprecated: the earlier name of this event, for log filters that still match it.
-        log.info({ event: 'knock', ...line, kind: 'knock' }, 'deprecated: see the event join-request');
         return log.info({ event: 'join-request', ...line }, `${line.island} asks to join`);
       case 'notice':
         return log.warn({ event: 'notice' }, line.sentence);

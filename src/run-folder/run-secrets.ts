@@ -31,8 +31,8 @@ export type SecretName = (typeof RUN_SECRETS)[number] | `islands/${string}/islan
 export const isRunSecret = (name: string): name is (typeof RUN_SECRETS)[number] =>
   RUN_SECRETS.some((each) => each === name);
 
-/** Marks a `run.admin` that holds the same-machine token (`admin-token.ts`), which stays in the run folder. */
-export const LOCAL_TOKEN_PREFIX = 'local.';
+/** Marks a `run.admin` that a killed host of up to 0.7.0 has left in the run folder. It is not the run's token. */
+const LOCAL_TOKEN_PREFIX = 'local.';
 export const ADMIN_TOKEN_PATTERN = /^[!-~]{32,}$/;
 
 const pointerSchema = z.object({

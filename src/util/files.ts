@@ -194,14 +194,3 @@ export function syncFolder(folder: string): void {
   }
 }
 
-/**
- * @returns the parsed file, or undefined if it is missing or malformed
- * @deprecated Use `readRecord` or `readRebuildable` of `json-file.ts`, which validate the content.
- */
-export function readJson<T>(file: string): T | undefined {
-  try {
-    return JSON.parse(readFileSync(file, 'utf8')) as T;
-  } catch {
-    return undefined;
-  }
-}

@@ -31,7 +31,7 @@ it('a host reports the keys of a submitted run, which may still rent islands', a
   try {
     await host.said(/submit one/);
     writeFileSync(path.join(cwd, 'irises.yaml'), JSON.stringify(irises));
-    const { stderr } = await run(['run', 'submit', 'irises.yaml'], cwd);
+    const { stderr } = await run(['runs', 'submit', 'irises.yaml'], cwd);
     expect(reportedIn(stderr)).toEqual(ANYWHERE);
   } finally {
     host.child.kill();

@@ -65,10 +65,8 @@ describe('an averaging rule of a plug-in', () => {
 describe('an outer optimizer of a plug-in', () => {
   const RATES = { rate: 0.5, momentum: 0, momentumPeriod: 1, secondMomentum: 0.9, adaptivity: 2 };
 
-  it.each([
-    ['initialSecondMoment', 'effectiveStepSize'],
-    ['secondAtFirst', 'along'],
-  ])('may define %s and %s', async (initial, stepSize) => {
+  it('may define initialSecondMoment and effectiveStepSize', async () => {
+    const [initial, stepSize] = ['initialSecondMoment', 'effectiveStepSize'];
     const methods = `step() {}, scale: 4, ${initial}: () => 3, ${stepSize}({ rate }) { return this.scale * rate; }`;
     addPluginRules(await loadPlugins(plugin(`export default { optimizers: { ${initial}: { ${methods} } } }`)));
     const step = { ...RATES, optimizer: initial };
@@ -77,14 +75,12 @@ describe('an outer optimizer of a plug-in', () => {
     expect(outerStepAlong(step, 0)).toBe(2);
   });
 
-  it.each(['effectiveStepSize', 'along'])('may override %s of a built-in optimizer', (method) => {
+  it('may override a method of a built-in optimizer', () => {
+    const method = 'effectiveStepSize';
     OUTER_OPTIMIZERS.add(method, { ...nesterov, [method]: () => 7 });
     expect(outerStepAlong({ ...RATES, optimizer: method }, 0)).toBe(7);
   });
 
-  it('may call the deprecated methods of a built-in optimizer', () => {
-    expect([nesterov.along?.(RATES, 0), adam.secondAtFirst?.(RATES)]).toEqual([0.5, 4]);
-  });
 });
 
 describe('a meter of a plug-in', () => {

@@ -74,9 +74,9 @@ it('counts what it truncates, splits and samples', async () => {
     said: expect.stringContaining('3 of 10 sequences, 30 of 100 tokens. For all, pass --tokens 100.'),
   });
   expect(await evaluate('chat', many, { tokens: 100 })).toMatchObject({ tokens: 60, said: '' });
-  expect((await evaluate('chat', many, { context: 6 })).tokens).toBe(20);
-  await expect(evaluate('chat', many, { context: 2 })).rejects.toThrow('no token to predict');
-  await expect(evaluate('chat', many, { context: 65 })).rejects.toThrow("exceeds the model's context of 64");
+  expect((await evaluate('chat', many, { sequenceLength: 6 })).tokens).toBe(20);
+  await expect(evaluate('chat', many, { sequenceLength: 2 })).rejects.toThrow('no token to predict');
+  await expect(evaluate('chat', many, { sequenceLength: 65 })).rejects.toThrow("exceeds the model's context of 64");
 });
 
 it("uses the run's field only for files that need it, and names --field", async () => {

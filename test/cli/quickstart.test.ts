@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { exampleWithSteps } from '../../src/cli/commands/quickstart.ts';
 import { withStages } from '../../src/cli/live/stages.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { secondsPerStep, stepsThatFit } from '../../src/launch/estimate/quickstart-length.ts';
+import { openCorpus } from '../shared/open-corpus.ts';
 
 describe("the quickstart's length", () => {
   it('fits three minutes on two cores where 400 steps take 728 CPU seconds', () => {

@@ -37,7 +37,7 @@ describe('answers to provide', () => {
   });
 
   it('refuses a battery reserve that is a fraction', async () => {
-    const withReserve = (reserve: string) => askAll({ town: '1, 2', roof: '8', battery: '10', reserve }, undefined);
+    const withReserve = (reserve: string) => askAll({ town: '1, 2', pvPeak: '8', battery: '10', reserve }, undefined);
     await expect(withReserve('0.2')).rejects.toMatchObject({ remedy: expect.stringContaining('Write 20,') });
     expect((await withReserve('0.5%')).reservePercent).toBe(0.5);
   });

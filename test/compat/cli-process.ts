@@ -100,6 +100,6 @@ sample: { tokens: 4 }
 
 /** Options of `provide` for a home that always trains. */
 export const PROVIDER_OPTIONS: readonly string[] =
-  '--yes --lat 48 --lon 8 --time-zone Europe/Berlin --roof none --mode always --threads 1 --price 5 --notice 1s'.split(
+  '--yes --lat 48 --lon 8 --time-zone Europe/Berlin --pv-peak none --mode always --threads 1 --price 5 --grace-period 1s'.split(
     ' ',
   );

@@ -1,12 +1,10 @@
-import { existsSync, globSync, readFileSync } from 'node:fs';
+import { globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Command } from 'commander';
-import { ENTRY_POINTS } from './released-modules.ts';
 
 /**
  * Lists the public interface of a checkout, so that a released commit can be compared with today's code.
- * It must work on every released commit: parts that an older commit lacks are left out.
  */
 
 /** Names by their owner, such as `{ "command: join": ["--name", "--site"] }`. */
@@ -16,27 +14,25 @@ type Group = readonly [owner: string, names: Iterable<string>];
 
 /**
  * @param root folder of a checkout whose dependencies are installed
- * @param withModules whether to list every module with its exported names, or only the documented entry points
  */
-export async function publicInterfaceOf(root: string, withModules = true): Promise<PublicInterface> {
+export async function publicInterfaceOf(root: string): Promise<PublicInterface> {
   const load = (file: string) => import(pathToFileURL(path.join(root, file)).href);
   const groups: Group[] = [
     ...commands(
       (await load('src/cli/program.ts')).buildProgram(() => {}),
       'heliotrope',
     ),
-    ...routes('coordinator', (await load('src/coordinator/server/http.ts')).httpSide(stub)),
-    ...(existsSync(path.join(root, 'src/host/api/api.ts'))
-      ? routes('host', (await load('src/host/api/api.ts')).hostApi(hostOptions).app)
-      : []),
+    ...routes('coordinator', (await load('src/coordinator/api/http.ts')).httpSide(stub)),
+    ...routes('host', (await load('src/host/api/api.ts')).hostApi(hostOptions).app),
     ['metrics', metricNames(root)],
-    ['error codes', Object.keys((await load('src/errors.ts')).ERROR_CODES)],
+    ['error codes', Object.keys((await load('src/util/errors.ts')).ERROR_CODES)],
     ['meter templates', files(root, 'data/meters/*.yaml').map((file) => path.basename(file, '.yaml'))],
     ...files(root, 'schema/*.schema.json').map((file): Group => {
       const schema = JSON.parse(read(root, file));
       return [`keys: ${file}`, keysOf(schema, schema)];
     }),
-    ...[...modules(root), ...pythonModules(root)].filter(([owner]) => withModules || DOCUMENTED.includes(owner)),
+    ...ENTRY_POINTS.map((file): Group => [`module: ${file}`, exportedNames(path.join(root, file))]),
+    ...pythonModules(root).filter(([owner]) => PYTHON_MODULES.includes(owner)),
   ];
   return Object.fromEntries(groups.map(([owner, names]) => [owner, [...new Set(names)].sort()]));
 }
@@ -62,7 +58,6 @@ const stub: object = new Proxy(() => {}, { get: (_, key) => (key === 'then' ? un
 const hostOptions = new Proxy({}, { get: (_, key) => (key === 'pages' ? 'no-pages' : stub) });
 
 function* commands(command: Command, name: string): Iterable<Group> {
-  // The earlier name of a renamed flag is Commander's `short`.
   const flags = command.options.flatMap(({ long, short, argChoices = [] }) =>
     [long, short]
       .filter((flag) => flag !== undefined)
@@ -139,18 +134,13 @@ function* routes(server: string, app: OpenApiApp): Iterable<Group> {
 const metricNames = (root: string): readonly string[] =>
   files(root, 'src/**/*.ts').flatMap((file) => captures(read(root, file), /'(heliotrope_(?!string')[a-z_]+)'/g));
 
-function modules(root: string): readonly Group[] {
-  return files(root, 'src/**/*.{ts,json,jsonl}').map((file) => [
-    `module: ${file}`,
-    file.endsWith('.ts') ? exportedNames(path.join(root, file)) : [],
-  ]);
-}
+const ENTRY_POINTS = ['src/index.ts', 'src/energy/sun/index.ts'];
 
 const DECLARED = /^export (?:declare |abstract |async )*(?:function\*?|class|interface|type|const|let) ([\w$]+)/gm;
 const LISTED = /^export (?:type |const )?[{[]([^}\]]*)[}\]]/gm;
 
 /** Exported values and types. Patterns suffice because the formatter starts every export on a new line. */
-export function exportedNames(file: string): readonly string[] {
+function exportedNames(file: string): readonly string[] {
   const text = readFileSync(file, 'utf8').replace(/^\s*\/\*[\s\S]*?\*\/|^\s*\/\/.*/gm, '');
   return [
     ...captures(text, DECLARED),
@@ -165,33 +155,11 @@ export function exportedNames(file: string): readonly string[] {
 /** Modules whose classes users call directly: their methods are listed too. */
 const PYTHON_ENTRY_POINTS = ['heliotrope.hf', 'heliotrope.lightning', 'heliotrope.torch.island'];
 
-const DOCUMENTED = [
-  ...Object.values(ENTRY_POINTS).map((file) => `module: ${file}`),
-  ...['heliotrope', 'heliotrope.cli', ...PYTHON_ENTRY_POINTS].map((name) => `python: ${name}`),
-];
+const PYTHON_MODULES = ['heliotrope', 'heliotrope.cli', ...PYTHON_ENTRY_POINTS].map((name) => `python: ${name}`);
 
-/** The table from which `python/src/heliotrope/_compat.py` resolves old module paths and names. */
-interface PythonRenames {
-  readonly modules: Readonly<Record<string, string>>;
-  readonly names: Readonly<Record<string, Readonly<Record<string, string>>>>;
-}
-const PYTHON_RENAMES = 'python/src/heliotrope/_renamed.json';
-
-/** Every path that imports a module: its own, and old ones of the module or of its packages. */
-function pythonPaths(module: string, renames: PythonRenames): readonly string[] {
-  const formerly = Object.keys(renames.modules).filter((old) => renames.modules[old] === module);
-  return [module, ...formerly].flatMap((each) => {
-    const dot = each.lastIndexOf('.');
-    return dot < 0 ? [each] : pythonPaths(each.slice(0, dot), renames).map((parent) => parent + each.slice(dot));
-  });
-}
-
-/** Top-level names without a leading underscore, names in `__all__`, their old names, and command-line flags. */
+/** Top-level names without a leading underscore, names in `__all__`, and command-line flags. */
 function pythonModules(root: string): readonly Group[] {
-  const renames: PythonRenames = existsSync(path.join(root, PYTHON_RENAMES))
-    ? JSON.parse(read(root, PYTHON_RENAMES))
-    : { modules: {}, names: {} };
-  return files(root, 'python/src/**/*.py').flatMap((file) => {
+  return files(root, 'python/src/**/*.py').map((file): Group => {
     const text = read(root, file).replace(/"""[\s\S]*?"""/g, '');
     const name = file.replace(/^python\/src\/|(?:\/__init__)?\.py$/g, '').replaceAll('/', '.');
     const names = [
@@ -201,9 +169,6 @@ function pythonModules(root: string): readonly Group[] {
       ...captures(text, /add_argument\(\s*"(--[\w-]+)"/g),
       ...(PYTHON_ENTRY_POINTS.includes(name) ? captures(text, /^ {4}def ([A-Za-z]\w*)\(\s*self/gm) : []),
     ];
-    const oldNames = Object.entries(renames.names[name] ?? {}).flatMap(([old, now]) =>
-      names.includes(now) ? [old] : [],
-    );
-    return pythonPaths(name, renames).map((each): Group => [`python: ${each}`, [...names, ...oldNames]]);
+    return [`python: ${name}`, names];
   });
 }

@@ -8,8 +8,6 @@ import path from 'node:path';
 export interface Release {
   readonly version: string;
   readonly commit: string;
-  /** Whether all its module paths and exported names are public. False for every release after 0.3.0. */
-  readonly hasPublicModules: boolean;
   /** Whether it stores receipts, site files, energy logs, market ledgers and cluster tables. */
   readonly hasServices: boolean;
   /** Whether it stores RL runs, streamed runs, uploads and cached base models. */
@@ -31,7 +29,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.1.0',
     commit: '8da62f4',
-    hasPublicModules: false,
     hasServices: false,
     hasFeatureData: false,
     hasCommunity: false,
@@ -43,7 +40,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.2.0',
     commit: '6f310474',
-    hasPublicModules: true,
     hasServices: true,
     hasFeatureData: false,
     hasCommunity: false,
@@ -55,7 +51,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.3.0',
     commit: '2deab376',
-    hasPublicModules: true,
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: false,
@@ -67,7 +62,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.4.0',
     commit: '85a741d3',
-    hasPublicModules: false,
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: true,
@@ -79,7 +73,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.5.0',
     commit: '006bdc45',
-    hasPublicModules: false,
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: true,
@@ -91,7 +84,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.6.0',
     commit: '220cc912',
-    hasPublicModules: false,
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: true,
@@ -103,7 +95,6 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.7.0',
     commit: '5d56dd77e',
-    hasPublicModules: false,
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: true,
@@ -140,9 +131,6 @@ export function checkOut(commit: string): string {
   // It downloads the release's ONNX Runtime, which is not among its dependencies.
   if (existsSync(path.join(folder, 'bin/postinstall.mjs')))
     execFileSync(process.execPath, [path.join(folder, 'bin/postinstall.mjs')], { stdio: 'inherit' });
-  // As in its package, which also has the module paths of earlier releases.
-  if (existsSync(path.join(folder, 'scripts/forwarding.mjs')))
-    execFileSync(process.execPath, [path.join(folder, 'scripts/forwarding.mjs')]);
   writeFileSync(complete, '');
   return folder;
 }

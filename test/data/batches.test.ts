@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { batchesOf, documentBatchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { blockShuffle, permutation } from '../../src/data/permutation.ts';
 import { TokenFile, tokenize, tokenizePassages } from '../../src/data/text/tokenized-text.ts';
 import { encodeTokens, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
+import { openCorpus } from '../shared/open-corpus.ts';
 
 const numbers = Uint32Array.from({ length: 1000 }, (_, i) => i);
 const stream = streamOf(numbers);

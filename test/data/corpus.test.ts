@@ -4,8 +4,8 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { openCorpus, openDocuments } from '../../deprecated/open-corpus.ts';
 import { openWhole, type Passages } from '../../src/data/text/corpus.ts';
+import { openCorpus, openDocuments } from '../shared/open-corpus.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-corpus-'));
 const file = (name: string, content: string | Uint8Array): string => {

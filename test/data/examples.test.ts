@@ -4,7 +4,6 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { describe, expect, it } from 'vitest';
-import { layOut } from '../../deprecated/table-layout-v1.ts';
 import {
   applyScaling,
   applyTargetScaling,
@@ -26,12 +25,20 @@ const file = (name: string, content: string | Uint8Array): string => {
   return place;
 };
 
+/** The columns of a stored layout of the first table reader. */
+const numbers = (...names: string[]) => names.map((name) => ({ name, kind: 'number' }) as const);
+const category = (name: string, ...values: string[]) => ({ name, kind: 'category', values }) as const;
+const AB = [category('label', 'a', 'b')];
+
 describe('tables', () => {
   const csv = 'age,colour,note,label\n30,red,"a, b",yes\n40,blue,c,no\n50,red,"a, b",no\n';
 
   it('keeps numeric columns and one-hot encodes categories', async () => {
     const rows = await readRows([file('t.csv', csv)]);
-    const layout = layOut(rows, ['label'], 'classification', 't.csv');
+    const layout = {
+      features: [...numbers('age'), category('colour', 'blue', 'red'), category('note', 'a, b', 'c')],
+      targets: [category('label', 'no', 'yes')],
+    };
     const set = toExamples(rows, layout, 't.csv');
     expect(set).toMatchObject({ count: 3, shape: [5], outputs: 2 });
     expect([...set.features]).toEqual([30, 0, 1, 1, 0, 40, 1, 0, 0, 1, 50, 0, 1, 1, 0]);
@@ -46,7 +53,7 @@ describe('tables', () => {
     ];
     const parquet = file('t.parquet', new Uint8Array(parquetWriteBuffer({ columnData, codec: 'SNAPPY' })));
     const rows = await readRows([parquet]);
-    const set = toExamples(rows, layOut(rows, ['label'], 'classification', 't'), 't');
+    const set = toExamples(rows, { features: numbers('age', 'size'), targets: [category('label', 'no', 'yes')] }, 't');
     expect([...set.features]).toEqual([30, 1.5, 40, 2.5, 50, 3.5]);
     expect([...set.targets]).toEqual([1n, 0n, 0n]);
   });
@@ -66,81 +73,47 @@ describe('tables', () => {
     ]);
   });
 
-  it('converts timestamps to numbers, and rejects lists and records', async () => {
+  it('converts timestamps to numbers', async () => {
     const times = [1e12, 2e12].map((ms) => new Date(ms));
     const columnData = [
       { name: 'when', data: times, type: 'TIMESTAMP' as const },
       { name: 'label', data: ['a', 'b'] },
     ];
     const rows = await readRows([file('times.parquet', new Uint8Array(parquetWriteBuffer({ columnData })))]);
-    const set = toExamples(rows, layOut(rows, ['label'], 'classification', 't'), 't');
+    const set = toExamples(rows, { features: numbers('when'), targets: AB }, 't');
     expect([...set.features]).toEqual([1e12, 2e12]);
-    const nested = [
-      { x: [1, 2], label: 'a' },
-      { x: [3], label: 'b' },
-    ];
-    expect(() => layOut(nested, ['label'], 'classification', 't')).toThrow(/column x holds a list or record in row 1/);
   });
 
   it('supports several regression targets', async () => {
     const rows = await readRows([file('r.csv', 'x,y,z\n1,2,3\n4,5,6\n')]);
-    const set = toExamples(rows, layOut(rows, ['y', 'z'], 'regression', 'r.csv'), 'r.csv');
+    const set = toExamples(rows, { features: numbers('x'), targets: numbers('y', 'z') }, 'r.csv');
     expect(set.outputs).toBe(2);
     expect([...set.targets]).toEqual([2, 3, 5, 6]);
   });
 
   it('reports the row and column of a non-finite number', async () => {
     const rows = await readRows([file('nan.csv', 'x,label\n1,a\nNaN,b\n3,a\n')]);
-    const clean = layOut(
-      await readRows([file('ok.csv', 'x,label\n1,a\n2,b\n')]),
-      ['label'],
-      'classification',
-      'ok.csv',
-    );
+    const clean = { features: numbers('x'), targets: AB };
     expect(() => toExamples(rows, clean, 'nan.csv')).toThrow(
       /nan\.csv, row 2: x is "NaN", and a finite number is needed/,
     );
-    expect(layOut(rows, ['label'], 'classification', 'nan.csv').features).toEqual([{ name: 'x', kind: 'number' }]);
     const huge = await readRows([file('huge.csv', 'x,label\n1e300,a\n')]);
     expect(() => toExamples(huge, clean, 'huge.csv')).toThrow(/x is "1e300", and a number within ±3.4e\+38 is needed/);
     const blank = await readRows([file('blank.csv', 'x,label\n1,a\n,b\n')]);
     expect(() => toExamples(blank, clean, 'blank.csv')).toThrow(/row 2: x is missing/);
     const noName = await readRows([file('noname.csv', 'x,colour,label\n1,red,a\n2,,b\n3,blue,\n')]);
-    const named = layOut(noName, ['label'], 'classification', 'noname.csv');
-    expect(named.targets).toEqual([{ name: 'label', kind: 'category', values: ['a', 'b'] }]);
+    const named = { features: [...numbers('x'), category('colour', 'blue', 'red')], targets: AB };
     expect(() => toExamples(noName, named, 'noname.csv')).toThrow(/row 2: colour is missing, and a category is needed/);
     expect(() => toExamples([noName[0]!, noName[2]!], named, 'noname.csv')).toThrow(/row 2: label is missing/);
     const nulls = [
       { label: 'a', x: 1 },
       { label: null, x: 2 },
     ];
-    expect(() => toExamples(nulls, layOut(nulls, ['label'], 'classification', 'n'), 'n')).toThrow(/label is missing/);
+    expect(() => toExamples(nulls, clean, 'n')).toThrow(/label is missing/);
     const unknown = await readRows([file('u.csv', 'x,label\n1,c\n')]);
     expect(() => toExamples(unknown, clean, 'u.csv')).toThrow(
       /label is "c", which the run does not know.*known values are a, b/s,
     );
-  });
-
-  it.each([
-    ['a missing column', 'a,b\n1,2\n', ['c'], /has no column c to predict; it has a, b/],
-    [
-      'a column with too many categories',
-      `n,label\n${Array.from({ length: 300 }, (_, i) => `name${i},${i % 2}`).join('\n')}\n`,
-      ['label'],
-      /column n has 300 different values/,
-    ],
-    [
-      'numbers as classes',
-      `n,price\n${Array.from({ length: 300 }, (_, i) => `1,${i}.5`).join('\n')}\n`,
-      ['price'],
-      /price.*300 different numbers.*set model\.task: regression/,
-    ],
-    ['decimal commas', 'x,label\n"1,5",a\n"2,5",b\n', ['label'], /column x has commas in its numbers \(1,5\)/],
-    ['one class only', 'x,label\n1,a\n2,a\n', ['label'], /target column label is "a" in every row/],
-    ['a table with only the target column', 'label\na\nb\n', ['label'], /no column besides label/],
-  ])('refuses %s', async (_, content, target, message) => {
-    const rows = await readRows([file('bad.csv', content)]);
-    expect(() => layOut(rows, target, 'classification', 'bad.csv')).toThrow(message);
   });
 
   it('rejects files that are not valid tables', async () => {
@@ -227,7 +200,7 @@ describe('examples', () => {
 
   it('keep the precision of large numbers until they are scaled', async () => {
     const rows = await readRows([file('time.csv', 't,y\n1700000000,1\n1700000001,2\n1700000002,3\n')]);
-    const times = toExamples(rows, layOut(rows, ['y'], 'regression', 't'), 't');
+    const times = toExamples(rows, { features: numbers('t'), targets: numbers('y') }, 't');
     applyScaling(times, measureScaling(times, Uint32Array.of(0, 1, 2), 1));
     applyTargetScaling(times, measureTargets(times, Uint32Array.of(0, 1, 2)));
     const expected = [-Math.sqrt(1.5), 0, Math.sqrt(1.5)];

@@ -224,7 +224,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
   });
 
   it('reports an unreachable coordinator', async () => {
-    const outcome = await runWarm(['join', 'http://127.0.0.1:9/join', '--patience', '0'], folder);
+    const outcome = await runWarm(['join', 'http://127.0.0.1:9/join', '--reconnect-timeout', '0'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
       expect.stringMatching(/HELIO-4002.*No coordinator answers at 127\.0\.0\.1:9/s),

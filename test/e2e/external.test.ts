@@ -1,10 +1,10 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { takePart } from '../run/model-upload/scripted-island.ts';
+import { encodeSafetensors } from '../shared/safetensors-in-memory.ts';
 import { reportIn, run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 
 /** Formatted differently from JSON.stringify, to check that these files are preserved byte for byte. */

@@ -26,9 +26,9 @@ it.runIf(IS_SOAK)(
         (await run(['market', 'status', '--market', url, '--json'], folder, at(who))).stdout,
       ) as ParticipantView;
 
-    const site = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
+    const site = ['--yes', '--pv-peak', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
     const provide = (name: string, more: NodeJS.ProcessEnv = {}) => {
-      const words = ['provide', '--market', url, '--price', '1', '--notice', '1s', '--name', name, ...site];
+      const words = ['provide', '--market', url, '--price', '1', '--grace-period', '1s', '--name', name, ...site];
       const provider = start(words, folder, { ...at(name), ...more });
       onTestFinished(() => void provider.child.kill('SIGKILL'));
       return provider.said('offered as');

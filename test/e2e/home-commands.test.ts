@@ -1,3 +1,4 @@
+import { readSecret } from '../run-folder/secrets.ts';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
@@ -41,7 +42,7 @@ it('applies a mode change immediately, reports its status, and trains at the low
     '7.85',
     '--time-zone',
     'Europe/Berlin',
-    '--roof',
+    '--pv-peak',
     'none',
     '--idle-only',
     '--yes',
@@ -94,7 +95,7 @@ it('applies a mode change immediately, reports its status, and trains at the low
   const { port } = new URL(link.exec(serving.stderr())![1]!);
   const ofRun = `http://127.0.0.1:${port}/v1/runs/moods`;
   const headers = {
-    authorization: `Bearer ${readFileSync(path.join(folder, 'runs/moods/run.admin'), 'utf8').trim()}`,
+    authorization: `Bearer ${readSecret(path.join(folder, 'runs/moods'), 'run.admin')}`,
     'content-type': 'application/json',
   };
   const shown = async () => (await (await fetch(`${ofRun}/islands/attic`, { headers })).json()) as IslandDetail;

@@ -195,7 +195,7 @@ policy: { mode: always }
     const again = join('attic', ['--site', site]);
     const tokens = (await attic()).tokens;
     await expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(tokens);
-    await run(['run', 'stop', 'counted'], folder);
+    await run(['runs', 'stop', 'counted'], folder);
     await Promise.all([serving.done, again.done]);
     lab.child.kill('SIGINT');
     await lab.done;

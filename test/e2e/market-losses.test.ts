@@ -23,7 +23,7 @@ policy: { mode: sun, startDelayS: 0, stopDelayS: 0, minOnMinutes: 0, minOffMinut
 it.runIf(IS_SOAK)(
   '[soak] a home that loses solar power withdraws, a killed one is replaced, and both are paid for all merged work',
   async () => {
-    const { folder, homeOf, mine, provide, operate, fund, train } = await openedMarket(['--silence', '15s']);
+    const { folder, homeOf, mine, provide, operate, fund, train } = await openedMarket(['--heartbeat-timeout', '15s']);
     const power = { total_power_import_kwh: 1, total_power_export_kwh: 1, active_power_w: -3_000 };
     const meter = await httpDevice((asked) => answersOf({ '/api/v1/data': power })(asked));
     onTestFinished(() => meter.stop());
@@ -32,7 +32,7 @@ it.runIf(IS_SOAK)(
     const [, barn] = await Promise.all([
       provide('attic', '--name', 'attic', ...ALWAYS),
       provide('barn', '--name', 'barn', ...ALWAYS),
-      provide('cellar', '--notice', '3s'),
+      provide('cellar', '--grace-period', '3s'),
     ]);
     await fund('tenant', '5');
     const file = tinyRun(folder, 'lossy', {

@@ -11,7 +11,7 @@ it('rents islands from two homes, trains on them, and pays each for its merged w
   const { folder, homeOf, market, ask, mine, provide, operate, fund, train } = await openedMarket();
   const homes = ['attic', 'barn'];
   const providers = await Promise.all(
-    homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--notice', '1s', '--name', name, ...ALWAYS)),
+    homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--grace-period', '1s', '--name', name, ...ALWAYS)),
   );
   const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
   await expect.poll(status, SLOWLY).toContain('attic: Waiting for a job');

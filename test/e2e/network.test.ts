@@ -41,7 +41,7 @@ describe('over the network', () => {
       3,
       expect.stringContaining('does not match the fingerprint in the invitation'),
     ]);
-    const attic = await join(both, folder, {}, '--uplink', '::1').done;
+    const attic = await join(both, folder, {}, '--bind-address', '::1').done;
     expect([attic.status, attic.stderr]).toEqual([0, expect.stringContaining(`connected via [::1]:${port} from ::1`)]);
     expect((await serving.done).status).toBe(0);
   });
@@ -133,7 +133,7 @@ describe('over the network', () => {
     const other = await run(['invite', 'nowhere'], folder);
     expect([other.status, other.stderr]).toEqual([2, expect.stringContaining('There is no run nowhere')]);
 
-    // Ctrl-C on the host leaves remote islands running. `run stop` ends them.
+    // Ctrl-C on the host leaves remote islands running. `runs stop` ends them.
     serving.child.kill('SIGINT');
     const interrupted = await serving.done;
     expect([interrupted.status, interrupted.stderr]).toEqual([130, expect.stringContaining('serve --resume asked')]);
@@ -141,7 +141,7 @@ describe('over the network', () => {
     const resumed = startWarm(['serve', '--resume', 'asked'], folder);
     await attic.said('reconnected');
     await resumed.said('attic is ready');
-    expect((await run(['run', 'stop', 'asked'], folder)).status).toBe(0);
+    expect((await run(['runs', 'stop', 'asked'], folder)).status).toBe(0);
     expect([(await resumed.done).status, (await attic.done).status]).toEqual([130, 0]);
   });
 });

@@ -47,7 +47,7 @@ export async function openedMarket(words: readonly string[] = []) {
 }
 
 /** `provide` options for a home that always trains on request. */
-export const ALWAYS = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always'];
+export const ALWAYS = ['--yes', '--pv-peak', 'none', '--lat', '48', '--lon', '8', '--mode', 'always'];
 
 /** Output of `train --on market --json`. */
 export interface Trained {

@@ -132,7 +132,7 @@ describe('a coordinator as a service', () => {
     const folder = scratch();
     const evaluation = { tokens: 1024, everyMerges: 1_000_000 };
     const file = tinyRun(folder, 'early', { islands: 1, stop: { steps: 100_000 }, evaluation });
-    const serving = startWarm(['serve', file, '--port', '0', '--lease', '120'], folder);
+    const serving = startWarm(['serve', file, '--port', '0', '--heartbeat-timeout', '120'], folder);
     await serving.said(/heliotrope join '/);
     const attic = startWarm(['join', linkIn(serving.stderr()), '--name', 'attic', '--threads', '1'], folder);
     await hasMerged(folder, 'early');

@@ -154,7 +154,7 @@ describe('an uplink failure', () => {
       const site = path.join(folder, 'site.yaml');
       writeFileSync(site, 'location: { latitudeDeg: 48, longitudeDeg: 7.85 }\npolicy: { mode: always }\n');
       const through = link.replace(new URL(link).host, address);
-      const uplinks = ['--uplink', '127.0.0.2', '--uplink', '127.0.0.3'];
+      const uplinks = ['--bind-address', '127.0.0.2', '--bind-address', '127.0.0.3'];
       const island = startWarm(
         [
           'join',

@@ -244,7 +244,7 @@ describe('heliotrope train', () => {
       ]);
     }
     // The command goes to the run's own host, which reports the pause on its terminal.
-    expect((await run(['run', 'pause', 'busy'], folder)).status).toBe(0);
+    expect((await run(['runs', 'pause', 'busy'], folder)).status).toBe(0);
     await first.said('paused: training waits. To resume: `heliotrope runs resume busy`');
     expect(first.stderr()).not.toMatch(/island|merge/i);
     first.child.kill('SIGINT');

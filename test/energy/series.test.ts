@@ -1,6 +1,5 @@
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { gapShare } from '../../deprecated/energy-helpers.ts';
 import { meanOver, resampled, seriesOf, valueAt } from '../../src/energy/series.ts';
 
 const origin = { quality: 'assumed', method: 'a test' } as const;
@@ -37,9 +36,4 @@ test('resampling preserves the integral', async () => {
       expect(integral(fine.values, 5)).toBeCloseTo(wanted, 3);
     }),
   );
-});
-
-test('gaps are preserved', () => {
-  expect(gapShare(hours(1, Number.NaN, 3, Number.NaN))).toBe(0.5);
-  expect(gapShare(hours())).toBe(1);
 });

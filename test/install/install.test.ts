@@ -1,11 +1,9 @@
-import { globSync, mkdtempSync, readFileSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { findPackageJSON } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { exportedNames } from '../compat/public-interface.ts';
-import { compiledPath, releasedModules } from '../compat/released-modules.ts';
 import { IS_SOAK } from '../soak.ts';
 import { expectApiExamples, expectApiTypes, expectFurtherApiExamples } from './api-examples.ts';
 import {
@@ -19,7 +17,6 @@ import {
   ROOT,
   userEnvironment,
 } from './installed-copy.ts';
-import { resolvedFiles } from './resolved-files.ts';
 import { unpackInto } from './unpacked-copy.ts';
 
 /**
@@ -90,54 +87,13 @@ describe('installed globally', { timeout: INSTALL_TIMEOUT_MS }, () => {
 
   it('type-checks a program that uses the API', () => expectApiTypes(project, env));
 
-  it('resolves every module that a release offered, and no other', async () => {
-    const released = [...releasedModules().keys()].flatMap((file) => {
-      const compiled = compiledPath(file);
-      return compiled === undefined ? [file] : [file, compiled, compiled.replace(/js$/, 'd.ts')];
-    });
-    // The package.json files of src/ and dist/ only mark a package scope.
-    const notOffered = /^(node_modules|\.runtime)\/|^(src|dist)\/package\.json$/;
-    const files = filesIn(installed).filter((file) => !notOffered.test(file));
-    const isFile = (file: string): boolean => statSync(path.join(installed, file)).isFile();
-    const shipped = files.filter(isFile);
-    const resolved = await resolvedFiles(path.join(installed, 'package.json'), shipped, path.join(folder, 'parts'));
-    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
-    expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
-    expect(files).toContain('dist/hub/client.js');
-    expect(resolved).not.toContain('dist/hub/client.js');
-    expect(resolved.filter((file) => !isModule(file))).toEqual(shipped.filter((file) => !isModule(file)));
-
-    // The whole package gives the same answers: for a sample, or for all files in a soak run. `require.resolve` reads
-    // the same exports as `import.meta.resolve`, but parses them only once.
-    const sample = new Set(shipped.filter((_, i) => IS_SOAK || i % 50 === 0));
+  it('exports the entry points and the data folders, and no internal module', async () => {
+    const offered = ['', '/sun', '/package.json', '/examples/table.yaml', '/schema/run.schema.json', '/README.md'];
     const script = `
-      import { readFileSync } from 'node:fs';
-      import { createRequire } from 'node:module';
-      const { resolve } = createRequire(import.meta.url);
-      const resolves = (file) => { try { return resolve('heliotrope/' + file).endsWith(file); } catch {} };
-      console.log(JSON.stringify(JSON.parse(readFileSync('files.json', 'utf8')).filter(resolves)));`;
-    writeFileSync(path.join(project, 'files.json'), JSON.stringify([...sample]));
-    const node = [process.execPath, '--input-type=module', '--eval', script];
-    expect(JSON.parse(await output(node, project, env))).toEqual(resolved.filter((file) => sample.has(file)));
-  });
-
-  it('keeps every exported name of the released modules', async () => {
-    const modules = [...releasedModules()].filter(([file]) => file.endsWith('.ts'));
-    expect(modules.length).toBeGreaterThan(1_900);
-    for (const [file, names] of modules)
-      expect(exportedNames(path.join(installed, file)), file).toEqual(expect.arrayContaining([...names]));
-
-    const compiled = modules.flatMap(([file]) => compiledPath(file) ?? []);
-    // Importing an entry point would run it. The test above has resolved these paths through `exports`.
-    const importable = compiled.filter((file) => !/-(thread|process)\.js$|cli\/main\.js$/.test(file));
-    const script = `
-      for (const name of ${JSON.stringify(importable)}) await import('./node_modules/heliotrope/' + name);
-      await import('heliotrope/sun');
-      const { react } = await import('heliotrope/dist/coordinator/run.js');
-      const { nodeRuntime } = await import('heliotrope/dist/ml/engine/node-runtime.js');
-      console.log(react.name, nodeRuntime().provider);`;
-    expect(await output([process.execPath, '--input-type=module', '--eval', script], project, env)).toBe(
-      'transition cpu',
+      const resolves = (name) => { try { return import.meta.resolve('heliotrope' + name) !== ''; } catch {} };
+      console.log(JSON.stringify(${JSON.stringify([...offered, '/dist/util/errors.js', '/src/index.ts'])}.filter(resolves)));`;
+    expect(JSON.parse(await output([process.execPath, '--input-type=module', '--eval', script], project, env))).toEqual(
+      offered,
     );
   });
 

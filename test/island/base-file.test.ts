@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { BaseFile, BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { MAX_BASE_BYTES, MAX_PREPARATION_BYTES, maxDownloadBytes } from '../../src/island/transport/download-limits.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
@@ -14,6 +13,7 @@ import { fragmentsIn } from '../../src/outer/fragments/fragments.ts';
 import { NUMBER_CODECS } from '../../src/protocol/codec-names.ts';
 import { type Content, encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
 import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';
+import { encodeSafetensors } from '../shared/safetensors-in-memory.ts';
 
 const made: BaseFiles[] = [];
 afterEach(() => {

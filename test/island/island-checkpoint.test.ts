@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decodeSafetensors, encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { received } from '../../src/island/core/fragment-clock.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import {
@@ -14,6 +13,7 @@ import {
 } from '../../src/island/trainer/checkpoint.ts';
 import { unpack } from '../compat/release-data.ts';
 import { fixturesOf, RELEASES } from '../compat/releases.ts';
+import { decodeSafetensors, encodeSafetensors } from '../shared/safetensors-in-memory.ts';
 
 const folder = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-island-'));
 const numbers = fc

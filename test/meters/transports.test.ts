@@ -1,6 +1,5 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import { discoverHomeAssistant } from '../../deprecated/discover-home-assistant.ts';
 import { findMosquitto, findNut } from '../../scripts/install/meter-servers.mjs';
 import { openMeter, type TemplateMeter } from '../../src/meters/meter.ts';
 import { parseTemplate, readTemplate } from '../../src/meters/template/load.ts';
@@ -270,9 +269,9 @@ describe('Home Assistant', () => {
 
   it('one request discovers grid, PV, battery power and state of charge, each in its own unit', async () => {
     const { port } = await serve();
-    const { outcomes, notes } = await discoverHomeAssistant(settings(port));
-    expect(said(outcomes)).toEqual(VALUES);
-    expect(notes).toEqual([]);
+    const meter = await meterOf('home-assistant', settings(port));
+    expect(said(await meter.read())).toEqual(VALUES);
+    expect(meter.notes).toEqual([]);
   });
 
   it('follows state changes, and treats “unavailable” as no value', async () => {

@@ -133,7 +133,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
     const homes = { attic: PYTORCH, barn: EMBEDDED };
     await Promise.all(
       Object.entries(homes).map(([name, engine]) =>
-        provide(name, '--price', '1', '--notice', '1s', '--name', name, ...ALWAYS, ...engine),
+        provide(name, '--price', '1', '--grace-period', '1s', '--name', name, ...ALWAYS, ...engine),
       ),
     );
     await fund('tenant', '5');

@@ -8,7 +8,7 @@ test('a tiny model learns from rewards on two rented homes, and both roles are p
 }, async () => {
   const { folder, mine, provide, fund, train } = await openedMarket();
   const homes = ['attic', 'barn'];
-  for (const name of homes) await provide(name, '--price', '1', '--notice', '1s', '--name', name, ...ALWAYS);
+  for (const name of homes) await provide(name, '--price', '1', '--grace-period', '1s', '--name', name, ...ALWAYS);
   await fund('tenant', '5');
   writeRlRun(folder, 30, { outer: { downCodec: 'int8' } });
 

@@ -94,8 +94,6 @@ function contextOf(runs: string) {
   return { runs, json: false, environment: {} };
 }
 
-const requestFrom = (remoteAddress: string, headers = {}) =>
-  ({ headers, socket: { remoteAddress, localAddress: '192.0.2.1' } }) as IncomingMessage;
 
 describe("a run's secrets", () => {
   it('are in no file of its folder, while it is served and afterwards', async () => {
@@ -201,34 +199,5 @@ describe("a run's secrets", () => {
 
     rmSync(path.join(secrets, 'run.key'));
     await expect(runKeyOf(`${folder}-1`)).rejects.toMatchObject({ what: expect.stringContaining('run.key') });
-  });
-});
-
-describe('run.admin in the folder of a served run', () => {
-  it('is a token that works only on this machine', async () => {
-    const runs = newRuns();
-    let token = '';
-    const { folder, identity } = await serveOnce(runs, newRun(runs), async (live) => {
-      token = readFileSync(path.join(live, 'run.admin'), 'utf8');
-      const { listens, certificate } = readServed(live);
-      const address = { ...listens, secure: true, certificate: certificate! };
-      const get = (at: string, bearer: string) =>
-        requestJson(address, { method: 'GET', at, authorization: `Bearer ${bearer}`, remedy: '', alone: true });
-      for (const at of ['/metrics', '/v1/status', '/v1/runs/iris']) {
-        await get(at, token);
-        await expect(get(at, `${token}x`)).rejects.toThrow();
-      }
-      expect(isAdminToken(live, token, requestFrom('192.0.2.1'))).toBe(true);
-      expect(isAdminToken(live, token, requestFrom('192.0.2.2'))).toBe(false);
-      expect(isAdminToken(live, token, requestFrom('127.0.0.1', { 'x-forwarded-for': '192.0.2.2' }))).toBe(false);
-    });
-    expect(isAdminToken(folder, token, requestFrom('127.0.0.1'))).toBe(false);
-    expect(isAdminToken(folder, identity.token, requestFrom('192.0.2.2'))).toBe(true);
-  });
-
-  it('does not exist with --announce, where a proxy may make remote clients look local', async () => {
-    const runs = newRuns();
-    const hasNone = (live: string): void => expect(existsSync(path.join(live, 'run.admin'))).toBe(false);
-    await serveOnce(runs, newRun(runs), hasNone, { announced: ['localhost:443'] });
   });
 });

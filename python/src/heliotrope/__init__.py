@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 if _sys.version_info < (3, 14):  # noqa: UP036
     raise ImportError(f"Heliotrope needs Python 3.14 or later, but {_sys.executable} is older.")
 
-from heliotrope import _compat
 from heliotrope.errors import HelioError
 from heliotrope.errors import explain_import_error as _explain_import_error
 from heliotrope.version import VERSION as __version__  # noqa: N811
@@ -43,8 +42,6 @@ _MODULE_OF = {
     **dict.fromkeys(("Result", "load"), "program.result"),
     "train": "program.training",
 }
-
-_compat.install()
 
 
 def __getattr__(name: str) -> Any:

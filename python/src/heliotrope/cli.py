@@ -78,6 +78,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="SECONDS",
         help="how long to retry an unreachable host (default: 3600)",
     )
+    # The launch files of 0.7.0 have this name.
     timeout.add_argument("--patience", dest="reconnect_timeout", type=_positive_int, help=argparse.SUPPRESS)
     join.add_argument(
         "--allow-unmasked", action="store_true", help="send updates of --data without masks or noise"
@@ -91,9 +92,7 @@ def _parser() -> argparse.ArgumentParser:
     join.add_argument(
         "--exact", action="store_true", help="use the run's precision and never quantize the base model"
     )
-    stdin = join.add_mutually_exclusive_group()
-    stdin.add_argument("--exit-on-stdin-close", action="store_true", help="stop when stdin is closed")
-    stdin.add_argument("--parent", dest="exit_on_stdin_close", action="store_true", help=argparse.SUPPRESS)
+    join.add_argument("--exit-on-stdin-close", action="store_true", help="stop when stdin is closed")
     join.add_argument("--quiet", action="store_true", help="print only errors")
     return parser
 
@@ -131,7 +130,7 @@ def _join(arguments: argparse.Namespace) -> int:
             data=arguments.data,
             site=arguments.site,
             state=arguments.state,
-            patience_s=arguments.reconnect_timeout,
+            reconnect_timeout_s=arguments.reconnect_timeout,
             evaluates=not arguments.no_evaluate,
             allows_unmasked=arguments.allow_unmasked,
             compile=arguments.compile,

@@ -174,10 +174,12 @@ async def pass_on(
 class Island:
     """A minimal session: sends `hello` and `resume`, and records what it receives."""
 
-    def __init__(self, *routes: Route, patience_s: float = 20) -> None:
+    def __init__(self, *routes: Route, reconnect_timeout_s: float = 20) -> None:
         self.sentences: list[str] = []
         self.heard: list[Incoming] = []
-        self.connection = CoordinatorConnection(routes, patience_s=patience_s, log=self.sentences.append)
+        self.connection = CoordinatorConnection(
+            routes, reconnect_timeout_s=reconnect_timeout_s, log=self.sentences.append
+        )
 
     @property
     def kinds(self) -> list[str]:

@@ -44,7 +44,7 @@ async def test_a_reply_uses_the_socket_of_its_request() -> None:
 
     async with (
         coordinator(asks) as route,
-        CoordinatorConnection([route], patience_s=20, log=lambda _: None) as connection,
+        CoordinatorConnection([route], reconnect_timeout_s=20, log=lambda _: None) as connection,
     ):
         for event in asked:
             await event.wait()
@@ -88,7 +88,7 @@ async def test_sleep_disconnects_and_awaken_reconnects() -> None:
 @within_time
 async def test_can_be_closed_while_asleep_or_connecting() -> None:
     async with coordinator(joins) as route:
-        connection = CoordinatorConnection([route], patience_s=20, log=lambda _: None)
+        connection = CoordinatorConnection([route], reconnect_timeout_s=20, log=lambda _: None)
         connection.close()
         await connection.wait_closed()
         async with Island(route) as attic:
@@ -154,7 +154,7 @@ async def test_sends_nothing_until_the_session_has_seen_the_connection() -> None
 
     async with (
         coordinator(listens) as route,
-        CoordinatorConnection([route], patience_s=20, log=lambda _: None) as connection,
+        CoordinatorConnection([route], reconnect_timeout_s=20, log=lambda _: None) as connection,
     ):
         await asyncio.sleep(0.2)
         connection.send({"kind": "leaving", "reason": "too early"})

@@ -69,7 +69,7 @@ async def test_an_island_joins_is_merged_and_gets_a_receipt(tmp_path: Path) -> N
     identity = new_identity()
     async with serving(tmp_path) as text:
         link = read_link(text)
-        async with CoordinatorConnection(routes_of(link), patience_s=10, log=print) as connection:
+        async with CoordinatorConnection(routes_of(link), reconnect_timeout_s=10, log=print) as connection:
 
             async def until(kind: str) -> Any:
                 """Skip ahead to the next message or transfer of this kind."""

@@ -59,7 +59,7 @@ async def test_replays_a_recorded_session(name: str) -> None:
 
     async with (
         coordinator(play) as route,
-        CoordinatorConnection([route], patience_s=10, log=lambda _: None) as connection,
+        CoordinatorConnection([route], reconnect_timeout_s=10, log=lambda _: None) as connection,
     ):
         assembler = FrameAssembler(lambda _: 2**30)
         for lines in connections:

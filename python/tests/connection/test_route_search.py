@@ -14,8 +14,8 @@ def routes(count: int) -> list[Route]:
     return [Route(f"ws://10.0.0.{number + 1}:7420/v1/run") for number in range(count)]
 
 
-def search(count: int, patience_s: float = 60, drawn: float = 1) -> RouteSearch:
-    return RouteSearch(routes(count), patience_s, 0, lambda: drawn)
+def search(count: int, reconnect_timeout_s: float = 60, drawn: float = 1) -> RouteSearch:
+    return RouteSearch(routes(count), reconnect_timeout_s, 0, lambda: drawn)
 
 
 def test_tries_every_route_and_backs_off_after_each_pass() -> None:
@@ -45,7 +45,7 @@ def test_reconnect_timeout_counts_from_the_last_message() -> None:
 
 
 def test_tries_every_route_before_timing_out() -> None:
-    searching = search(2, patience_s=0)
+    searching = search(2, reconnect_timeout_s=0)
     assert searching.after(FAILED, 100) == 0
     assert searching.after(FAILED, 100) is None
     assert searching.unreachable.what.count("nobody listens there") == 2
@@ -76,7 +76,7 @@ def test_returns_to_the_first_route_when_the_coordinator_says_so(
 
 
 def test_honors_the_coordinators_retry_after_without_timing_out() -> None:
-    searching = search(2, patience_s=10, drawn=0)
+    searching = search(2, reconnect_timeout_s=10, drawn=0)
     for now_s in range(0, 1_000, 30):
         assert (searching.after(ConnectionResult("full", retry_after_s=30), now_s), searching.is_detour) == (
             30,

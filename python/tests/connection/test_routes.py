@@ -147,7 +147,7 @@ class TestReconnect:
             )
 
         # The coordinator responds, so the reconnect timeout does not apply.
-        async with coordinator(is_full) as route, Island(route, patience_s=0) as attic:
+        async with coordinator(is_full) as route, Island(route, reconnect_timeout_s=0) as attic:
             await attic.until("welcome")
             assert at_s[1] - at_s[0] >= 1
             assert "refused" not in attic.kinds
@@ -205,7 +205,7 @@ async def test_a_redirect_is_not_followed() -> None:
 
     async with coordinator(elsewhere) as other:
         moved = f"HTTP/1.1 302 Found\nLocation: {other.url}\nContent-Length: 0\n\n"
-        async with listening(answers(moved)) as front, Island(at(front), patience_s=0) as attic:
+        async with listening(answers(moved)) as front, Island(at(front), reconnect_timeout_s=0) as attic:
             with pytest.raises(HelioError, match="HTTP 302"):
                 await attic.until("welcome")
     assert connections == []
@@ -218,7 +218,7 @@ class TestFatalErrors:
         async with (
             listening(answers_nothing) as silent,
             listening(gone) as bad,
-            Island(at(silent), at(bad), patience_s=1) as attic,
+            Island(at(silent), at(bad), reconnect_timeout_s=1) as attic,
         ):
             with pytest.raises(HelioError) as ended:
                 await attic.until("welcome")
@@ -251,7 +251,7 @@ class TestFatalErrors:
         self, tmp_path: Path, is_secure: bool, change: Callable[[Route], Route], why: str, remedy: str
     ) -> None:
         tls: ssl.SSLContext | None = certificate(tmp_path, "own")[0] if is_secure else None
-        async with coordinator(joins, tls) as route, Island(change(route), patience_s=0) as attic:
+        async with coordinator(joins, tls) as route, Island(change(route), reconnect_timeout_s=0) as attic:
             with pytest.raises(HelioError) as ended:
                 await attic.until("welcome")
         assert why in ended.value.what
@@ -265,7 +265,10 @@ class TestFatalErrors:
             await writer.drain()
             await reader.read()
 
-        async with listening(answers_at_once) as port, Island(at(port, "wss"), patience_s=0) as attic:
+        async with (
+            listening(answers_at_once) as port,
+            Island(at(port, "wss"), reconnect_timeout_s=0) as attic,
+        ):
             with pytest.raises(HelioError, match="the server does not use TLS"):
                 await attic.until("welcome")
 
@@ -278,7 +281,7 @@ class TestFatalErrors:
             await writer.drain()
             await reader.read()
 
-        async with listening(refuses) as port, Island(at(port), patience_s=0) as attic:
+        async with listening(refuses) as port, Island(at(port), reconnect_timeout_s=0) as attic:
             with pytest.raises(HelioError, match=f"HTTP {status}") as ended:
                 await attic.until("welcome")
         assert remedy in ended.value.remedy
@@ -293,7 +296,7 @@ class TestFatalErrors:
             await peer.socket.send("<html>")
             await peer.stay()
 
-        async with coordinator(babbles) as route, Island(route, patience_s=60) as attic:
+        async with coordinator(babbles) as route, Island(route, reconnect_timeout_s=60) as attic:
             with pytest.raises(HelioError, match="it is not JSON"):
                 await attic.until("welcome")
         assert connections == 5
@@ -325,7 +328,7 @@ class TestProxy:
         refuses = answers("HTTP/1.1 407 Proxy Authentication Required\nContent-Length: 0\n\n")
         async with listening(refuses) as port, coordinator(joins) as route:
             monkeypatch.setenv("HTTP_PROXY", f"http://127.0.0.1:{port}")
-            async with Island(route, patience_s=0) as attic:
+            async with Island(route, reconnect_timeout_s=0) as attic:
                 with pytest.raises(HelioError, match="the proxy returned HTTP 407") as ended:
                     await attic.until("welcome")
             assert "NO_PROXY" in ended.value.remedy

@@ -27,7 +27,7 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   /** The folder of a run that is hosted on this machine; `train` sets it. */
   readonly runFolder?: string;
   readonly at?: readonly string[];
-  readonly patience: number;
+  readonly reconnectTimeout: number;
   readonly evaluate: boolean;
   /** The role in a reinforcement learning run. By default the host chooses. */
   readonly role?: 'learner' | 'rollout' | undefined;
@@ -35,11 +35,11 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly fetch?: boolean;
   /** False: do not compare the result of a federation with a model trained on `data` alone. */
   readonly compare?: boolean;
-  readonly parent?: boolean;
+  readonly exitOnStdinClose?: boolean;
   readonly quiet?: boolean;
   readonly trace?: string;
   readonly streams?: number;
-  readonly uplink?: readonly string[];
+  readonly bindAddress?: readonly string[];
   /** Port for butterfly peers; false opens none. */
   readonly listen?: number | false;
   readonly site?: string;
@@ -50,7 +50,7 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly siteClock?: string;
 }
 
-export const JOIN_DEFAULTS = { device: 'auto', dataCache: 4, patience: 3_600, evaluate: true } as const;
+export const JOIN_DEFAULTS = { device: 'auto', dataCache: 4, reconnectTimeout: 3_600, evaluate: true } as const;
 
 /** The island's name: from the options, else from the site file, else from the hostname. @throws HelioError HELIO-1006 */
 export function islandNameOf(options: JoinOptions): string {

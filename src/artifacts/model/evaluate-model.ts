@@ -154,7 +154,7 @@ export async function evaluateModel(
 
 /** The flags of the options that apply only to text in `--data`. */
 export const TEXT_FLAGS = {
-  context: '--sequence-length',
+  sequenceLength: '--sequence-length',
   field: '--field',
   promptField: '--prompt-field',
   completionField: '--completion-field',
@@ -168,7 +168,7 @@ function checkTextOptions(options: EvalOptions, isText: boolean): void {
       '--prompt-field and --completion-field go together, and replace --field.',
       'Pass both of them, or --field alone.',
     );
-  const given = (['context', 'field', 'promptField'] as const).find((name) => options[name] !== undefined);
+  const given = (['sequenceLength', 'field', 'promptField'] as const).find((name) => options[name] !== undefined);
   if (given === undefined || (isText && options.data !== undefined)) return;
   throw new HelioError(
     'HELIO-1006',
@@ -183,7 +183,7 @@ function textFor(
   folder: string,
   options: EvalOptions,
 ): Promise<EvaluationText> {
-  const { data, context = data === undefined ? job!.context : 1 } = options;
+  const { data, sequenceLength: context = data === undefined ? job!.context : 1 } = options;
   requireEngineFor(modelForContext(model, context));
   const { tokenizer } = loadFolderTokenizer(tokenizerFolderOf(folder));
   if (data === undefined) return heldOutText(job!, folder, tokenizer, options.tokens);

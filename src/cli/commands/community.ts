@@ -15,7 +15,7 @@ import { addOperatorCommands } from '../community/operator.ts';
 import { addPeopleCommands } from '../community/people.ts';
 import { serveMany } from './serve.ts';
 
-interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'storePatience'> {
+interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'heartbeatTimeout' | 'storeTimeout'> {
   readonly free?: boolean;
   readonly providers?: ProviderMode;
   readonly operator?: string;
@@ -92,9 +92,9 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
           context.environment,
         );
   const { providers } = options;
-  const { lease, storePatience } = SERVE_DEFAULTS;
+  const { heartbeatTimeout, storeTimeout } = SERVE_DEFAULTS;
   return serveMany(
-    { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
+    { ...options, lan: false, heartbeatTimeout, storeTimeout, withMarket: true, peerAddress },
     context,
     stopSignalFor(options),
     {

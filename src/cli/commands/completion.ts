@@ -1,7 +1,6 @@
 import type { Command } from 'commander';
 import { HelioError } from '../../util/errors.ts';
 import { print, type Registrar } from '../common/context.ts';
-import { isOldCommand } from '../common/renamed.ts';
 
 const SHELLS = ['bash', 'zsh', 'fish', 'powershell'] as const;
 
@@ -14,8 +13,10 @@ export function registerCompletion({ command, finish, program }: Registrar): voi
 }
 
 export function completion(shell: string, program: Command): number {
-  const commands = program.commands
-    .filter((c) => !isOldCommand(c.name()))
+  const commands = program
+    .createHelp()
+    .visibleCommands(program)
+    .filter((c) => c.name() !== 'help')
     .map((c) => ({
       name: c.name(),
       description: c.description(),

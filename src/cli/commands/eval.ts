@@ -22,7 +22,6 @@ import { count, integer, percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, STOP_SIGNALS, tell } from '../common/context.ts';
-import { RenamedOption } from '../common/renamed.ts';
 
 export interface EvalCommandOptions extends EvalOptions, TaskOptions {
   readonly task?: readonly string[];
@@ -42,8 +41,7 @@ export function registerEval({ command, finish, context }: Registrar): void {
     )
     .option('--tokens <n>', 'maximum tokens or examples to evaluate', whole(1, 1e9))
     .addOption(
-      new RenamedOption(
-        'context',
+      new Option(
         '--sequence-length <n>',
         'with --data: maximum tokens per record (default 16384) or text window (1024)',
       ).argParser(whole(1, 2 ** 24)),

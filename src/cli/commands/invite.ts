@@ -25,7 +25,6 @@ import { integer } from '../../util/format.ts';
 import { duration, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { askCoordinator, askOtherHost } from '../common/host-client.ts';
-import { RenamedOption } from '../common/renamed.ts';
 
 export interface InviteOptions {
   readonly role: 'island' | 'verifier' | 'worker';
@@ -36,7 +35,7 @@ export interface InviteOptions {
   readonly name?: string;
   readonly list?: boolean;
   readonly revoke?: string;
-  readonly andIslands?: boolean;
+  readonly evict?: boolean;
 }
 
 const DAY_S = 86_400;
@@ -72,7 +71,7 @@ export function registerInvite({ command, finish, context }: Registrar): void {
     .option('--name <name>', 'the island that the invitation is for; the printed command and --list show it')
     .option('--list', 'list all invitations and the islands that joined with each')
     .option('--revoke <id>', 'revoke an invitation')
-    .addOption(new RenamedOption('andIslands', '--evict', 'with --revoke: also remove the islands that joined with it'))
+    .addOption(new Option('--evict', 'with --revoke: also remove the islands that joined with it'))
     .action(async (run: string | undefined, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 
@@ -81,7 +80,7 @@ export async function invite(
   options: InviteOptions,
   context: CommandContext,
 ): Promise<number> {
-  const { expires = DAY_S, uses, role, list, revoke, andIslands } = options;
+  const { expires = DAY_S, uses, role, list, revoke, evict } = options;
   const name = invitedName(options);
   if (role === 'verifier' && list !== true && revoke === undefined) return inviteVerifier(run, options, context);
   if (run === undefined)
@@ -104,7 +103,7 @@ export async function invite(
   }
   if (revoke !== undefined) {
     const at = `/v1/invitations/${encodeURIComponent(revoke)}/revoke`;
-    const taken = await askCoordinator<Invited>(folder, 'POST', at, { islands: andIslands === true });
+    const taken = await askCoordinator<Invited>(folder, 'POST', at, { islands: evict === true });
     if (taken.islands === 0 && !issued.has(revoke))
       tell(`No island joined with ${revoke}, and it was not created on this host. Check the ID with --list.`);
     return show([described(taken, issued.get(revoke))], context);

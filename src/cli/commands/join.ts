@@ -32,7 +32,6 @@ import {
   type Registrar,
   stopSignal,
 } from '../common/context.ts';
-import { RenamedOption } from '../common/renamed.ts';
 import { joinAsService } from '../provide/link-service.ts';
 
 export function registerJoin({ command, finish, context }: Registrar): void {
@@ -84,7 +83,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
       'HOST:PORT of the host, to use a join code on a network without multicast; may be repeated',
       collect,
     )
-    .addOption(reconnectTimeoutOption(JOIN_DEFAULTS.patience))
+    .addOption(reconnectTimeoutOption(JOIN_DEFAULTS.reconnectTimeout))
     .option('--allow-unmasked', 'send updates or scores of --data that neither masks nor noise protect')
     .option('--no-evaluate', 'do not run validation on this island')
     .addOption(
@@ -100,8 +99,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     .option('--trace <file>', "write a trace of this island's activity, for ui.perfetto.dev")
     .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_NAME …) override it')
     .addOption(
-      new RenamedOption(
-        'uplink',
+      new Option(
         '--bind-address <address>',
         'local address to connect from; repeat it to fail over between uplinks',
       ).argParser(collect),
@@ -134,7 +132,7 @@ export async function join(
     orUndefined(() => setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL)));
   const parentGone = new AbortController();
   const finish = new AbortController();
-  if (options.parent === true) {
+  if (options.exitOnStdinClose === true) {
     process.stdin.on('data', (data) => String(data).trim() === FINISH_LINE && finish.abort());
     onParentGone(() => parentGone.abort());
   }

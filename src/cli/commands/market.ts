@@ -1,3 +1,4 @@
+import { Option } from 'commander';
 import type { Command } from 'commander';
 import {
   exitOnStdinCloseOption,
@@ -13,7 +14,6 @@ import {
 import { MARKET_PORT } from '../common/choices.ts';
 import type { CommandCallbacks, Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
-import { oldCommandName, RenamedOption } from '../common/renamed.ts';
 import type { MarketOptions } from '../market/open.ts';
 import type { MarketServeOptions } from '../market/serve.ts';
 
@@ -58,8 +58,7 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
     .option('--store <url>', 'postgres://USER@HOST:PORT/DATABASE for the ledger; default: a local file')
     .option('--fee <percent>', "the market's fee on each payment for work; default: 0", number(0, 50))
     .addOption(
-      new RenamedOption(
-        'silence',
+      new Option(
         '--heartbeat-timeout <seconds>',
         'time without a heartbeat after which a provider is replaced; default: 5m',
       ).argParser(seconds(1, 3.2e9)),
@@ -82,7 +81,7 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
     .requiredOption('--budget <credits>', 'the maximum cost, which is held in escrow')
     .option(...ISLANDS)
     .addOption(keepOpenOption())
-    .addOption(new RenamedOption('byHand', '--manual', 'accept bids manually, with `heliotrope market accept BID`'))
+    .addOption(new Option('--manual', 'accept bids manually, with `heliotrope market accept BID`'))
     .addOption(exitOnStdinCloseOption())
     .action(async (run: string, options: Parameters<typeof order>[1]) => finish(await order(run, options, context())));
   add('accept <bid>', 'accept a bid')
@@ -176,20 +175,18 @@ export function addLedgerCommands(ledger: Command, around: CommandCallbacks): vo
   operate('refuse <payout>', 'refuse a payout and refund its credits').action(async (id: string) =>
     finish(await endPayout(id, false, context())),
   );
-  for (const name of ['resolve', oldCommandName('ledger resolve')])
-    operate(`${name} <payment> <paid|unpaid>`, 'resolve a dispute', name !== 'resolve').action(
-      async (payment: string, how: string) =>
-        finish(
-          await decide(payment, like(/^(un)?paid$/, 'The decision must be paid or unpaid.')(how) === 'paid', context()),
-        ),
-    );
+  operate('resolve <payment> <paid|unpaid>', 'resolve a dispute').action(async (payment: string, how: string) =>
+    finish(
+      await decide(payment, like(/^(un)?paid$/, 'The decision must be paid or unpaid.')(how) === 'paid', context()),
+    ),
+  );
 }
 
 const adder =
   (group: Command, { isJson, isOperators = false }: CommandCallbacks & { readonly isOperators?: boolean }) =>
-  (name: string, description: string, hidden = false): Command => {
+  (name: string, description: string): Command => {
     const command = withJson(
-      group.command(name, { hidden }).description(isOperators ? `${description} (operators)` : description),
+      group.command(name).description(isOperators ? `${description} (operators)` : description),
       isJson,
     );
     return isOperators

@@ -5,7 +5,6 @@ import { planLines } from '../../report/plan-text.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { amount, duration, number, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
-import { RenamedOption } from '../common/renamed.ts';
 
 export function registerPlan({ command, finish, context }: Registrar): void {
   command(
@@ -21,18 +20,17 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     .option('--down <rate>', 'download bandwidth of each island; default: the same as --up', rate)
     .option('--latency <ms>', 'round-trip time to the coordinator; default: 80', number(0, 60_000))
     .addOption(
-      new RenamedOption('hostLink', '--host-bandwidth <rate>', "the coordinator's bandwidth in each direction")
+      new Option('--host-bandwidth <rate>', "the coordinator's bandwidth in each direction")
         .argParser(rate)
-        .default(PLAN_DEFAULTS.hostLink, '10Gbit/s'),
+        .default(PLAN_DEFAULTS.hostBandwidth, '10Gbit/s'),
     )
     .addOption(
-      new RenamedOption(
-        'hostSpeed',
+      new Option(
         '--host-merge-speed <times>',
         "the coordinator's merge throughput relative to the two-core reference machine",
       )
         .argParser(number(0.01, 1e6))
-        .default(PLAN_DEFAULTS.hostSpeed),
+        .default(PLAN_DEFAULTS.hostMergeSpeed),
     )
     .option('--lora <rank>', 'plan a LoRA fine-tune of this rank; needs --tokens', whole(1, 1_024))
     .addOption(
@@ -42,8 +40,7 @@ export function registerPlan({ command, finish, context }: Registrar): void {
       ).choices(['nf4', 'int8', 'none']),
     )
     .addOption(
-      new RenamedOption(
-        'context',
+      new Option(
         '--sequence-length <tokens>',
         "tokens per sequence; default: the model's maximum, with LoRA at most 2048",
       ).argParser(whole(1, 1e8)),
@@ -52,9 +49,9 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     .option('--loss <nats>', 'target loss, instead of --tokens', number(0, 100))
     .option('--deadline <duration>', 'maximum training time: 30d', duration)
     .addOption(
-      new RenamedOption('for', '--objective <goal>', 'quantity to minimize')
+      new Option('--objective <goal>', 'quantity to minimize')
         .choices(['time', 'cost', 'carbon'])
-        .default(PLAN_DEFAULTS.for),
+        .default(PLAN_DEFAULTS.objective),
     )
     .option(
       '--carbon <g/kWh>',

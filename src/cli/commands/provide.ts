@@ -36,7 +36,6 @@ import {
   whole,
 } from '../common/arguments.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
-import { RenamedOption } from '../common/renamed.ts';
 import {
   DEFAULT_NOTICE_S,
   offerArguments,
@@ -73,14 +72,14 @@ const OPTIONS_FOR_EXISTING_SITE: ReadonlySet<string> = new Set([
   'market',
   'price',
   'prices',
-  'notice',
+  'gracePeriod',
   'threads',
   'region',
   'uplink',
   'attribute',
   'device',
   'engine',
-  'parent',
+  'exitOnStdinClose',
   'page',
   'lan',
   'port',
@@ -110,8 +109,8 @@ function servesPage(link: string | undefined, options: ProvideOptions, hasSite: 
   return isBare && link === undefined && !json && (process.stdout.isTTY === true || !hasSite);
 }
 
-const isForRent = ({ price, prices, notice }: ProvideOptions): boolean =>
-  [price, prices, notice].some((each) => each !== undefined);
+const isForRent = ({ price, prices, gracePeriod }: ProvideOptions): boolean =>
+  [price, prices, gracePeriod].some((each) => each !== undefined);
 
 export function registerProvide({ command, finish, context }: Registrar): void {
   command(
@@ -129,7 +128,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--lat <degrees>', 'instead of --town: latitude; north is positive')
     .option('--lon <degrees>', 'instead of --town: longitude; east is positive')
     .option('--time-zone <zone>', "time zone, such as Europe/Berlin; default: this machine's")
-    .addOption(new RenamedOption('roof', '--pv-peak <power>', 'peak power of the solar panels: 8kW, or none'))
+    .addOption(new Option('--pv-peak <power>', 'peak power of the solar panels: 8kW, or none'))
     .option('--tilt <degrees>', 'tilt of the panels from horizontal; default: 30')
     .option('--facing <direction>', 'direction that the panels face: south, east and west, 200')
     .option('--export-limit <power>', 'maximum solar power that the home may export: 4kW, 70% or 0; default: unlimited')
@@ -139,7 +138,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
       'region whose public emission rates to use: a Californian one such as PGE, GB, or none; default: by location',
     )
     .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
-    .addOption(new RenamedOption('quiet', '--quiet-hours <hours>', 'hours without training: 22:00-06:00, or none'))
+    .addOption(new Option('--quiet-hours <hours>', 'hours without training: 22:00-06:00, or none'))
     .option('--power <power>', 'power draw of this machine under full load: 300W')
     .option('--monthly-data <size>', 'internet traffic that training may use each month: 200GB; default: unlimited')
     .option('--mode <mode>', 'off, sun, sun-and-battery, always or waste; on its own, updates an existing site file')
@@ -156,8 +155,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--price <credits>', 'with --market: price per hour of training; default: 0.05')
     .option('--prices <file>', 'with --market: pricing rules based on electricity, wear, demand or your own program')
     .addOption(
-      new RenamedOption(
-        'notice',
+      new Option(
         '--grace-period <time>',
         'with --market: how long training continues after you stop the command; default: 60s',
       ).argParser(duration),
@@ -240,7 +238,7 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   const evcc = options.evcc === undefined ? undefined : evccAt(options.evcc);
   const metered = await probeMeters(
     evcc === undefined ? meters : [...meters, { template: 'evcc', ...evcc }],
-    isInteractive || options.roof !== undefined,
+    isInteractive || options.pvPeak !== undefined,
   );
   const location = options.homeAssistant === undefined ? undefined : await homeAssistantLocation(meters[0]!);
   const place = location && { ...location, label: 'as set in Home Assistant' };
@@ -300,7 +298,7 @@ async function install(
   const service = serviceOf(site.name, path.resolve(file), path.resolve(folder), link, offer && offerArguments(offer), {
     environment: { ...kept, HELIOTROPE_HOME: path.resolve(stateFolder(environment)), ...(PATH ? { PATH } : {}) },
     joinArguments: [...engineArguments(options), '--service'],
-    noticeS: offer === undefined ? 0 : (offer.notice ?? DEFAULT_NOTICE_S),
+    noticeS: offer === undefined ? 0 : (offer.gracePeriod ?? DEFAULT_NOTICE_S),
   });
   const isRunning = installService(service, folder, tell);
   const installed = isRunning

@@ -29,7 +29,7 @@ export interface RelayOptions extends TlsOptions {
   readonly allowOrigin?: readonly string[];
   readonly state?: string;
   readonly dataCache: number;
-  readonly patience: number;
+  readonly reconnectTimeout: number;
   readonly merges: number;
 }
 
@@ -97,7 +97,7 @@ export async function relay(
     invitation,
     run,
     routes: routesOf(link, [], options.streams),
-    patienceS: options.patience,
+    patienceS: options.reconnectTimeout,
     merges: options.merges,
     folder,
     cacheBytes: 1e9 * options.dataCache,

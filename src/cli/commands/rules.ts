@@ -6,7 +6,6 @@ import { type OpenHome, openHomeOf } from '../../provider/home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { withJson } from '../common/arguments.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
-import { oldCommandName } from '../common/renamed.ts';
 
 /**
  * Messages on stdin from a Python island, one JSON object per line:
@@ -25,17 +24,14 @@ type IslandMessage = z.output<typeof messageSchema>;
 
 const ENERGY_POLL_MS = 1_000;
 
-/** Registers `policy watch`, and its earlier name `rules`. */
+/** Registers `policy watch`, and `rules`, under which the Python package of 0.7.0 starts it. */
 export function registerRules({ program, command, finish, context, isJson }: Registrar): void {
   const policy = command(
     'policy',
     "apply a site's energy policy to another program",
     '  heliotrope policy watch site.yaml',
   );
-  for (const watch of [
-    policy.command('watch'),
-    withJson(program.command(oldCommandName('policy watch'), { hidden: true }), isJson),
-  ])
+  for (const watch of [policy.command('watch'), withJson(program.command('rules', { hidden: true }), isJson)])
     watch
       .argument('<site.yaml>')
       .description("stream the energy policy's decisions, one per line, to another program such as a Python island")

@@ -22,9 +22,7 @@ import {
 } from '../common/context.ts';
 import { askHost } from '../common/host-client.ts';
 import { lazyModule } from '../common/lazy-module.ts';
-import { oldCommandName } from '../common/renamed.ts';
 import { applyRunFlags, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
-import { hintAtUnknown } from '../common/unknown-command.ts';
 import type { JobCommands, JobOptions } from '../tenant/jobs.ts';
 import { type Target, targetOf } from '../tenant/target.ts';
 
@@ -46,15 +44,18 @@ const DEADLINE = [
 ] as const;
 const YES = ['--yes', 'upload the data and accept the quote without asking'] as const;
 
-/** Registers `run`, the earlier group of these subcommands. */
-export function registerRun(registrar: Registrar): void {
-  const run = registrar.program.command('run', { hidden: true }).description('the earlier name of `heliotrope runs`');
-  addHostCommands(withJson(run, registrar.isJson), registrar, (name) => oldCommandName(`runs ${name}`));
-  hintAtUnknown(run, 'unknownCommand', (word) =>
-    /\.ya?ml$/.test(word)
-      ? `To train: heliotrope train ${shellWord(word)}`
-      : 'To chat, name a run or a Hugging Face model: heliotrope chat HuggingFaceTB/SmolLM2-135M-Instruct',
-  );
+/** `heliotrope run MODEL` chats (`guessed-commands.ts`). Any other word gets a hint. */
+export function registerRun({ program }: Registrar): void {
+  program
+    .command('run', { hidden: true })
+    .argument('[words...]')
+    .allowUnknownOption()
+    .action(([word = '']: readonly string[]) => {
+      const remedy = /\.ya?ml$/.test(word)
+        ? `To train: heliotrope train ${shellWord(word)}`
+        : 'To chat, name a run or a Hugging Face model: heliotrope chat HuggingFaceTB/SmolLM2-135M-Instruct. To manage runs: heliotrope runs --help';
+      throw new HelioError('HELIO-1006', `There is no command \`heliotrope ${`run ${word}`.trim()}\`.`, remedy);
+    });
 }
 
 const addSubcommand = (group: Command, name: string, description: string, { isJson }: CommandCallbacks): Command =>
@@ -73,14 +74,10 @@ const jobCommands = async (login: Login, context: CommandContext): Promise<JobCo
   new (await import('../tenant/jobs.ts')).JobCommands(login, context);
 
 /** The subcommands that work on every host. For a tenant, they act on jobs. */
-export function addHostCommands(
-  group: Command,
-  callbacks: CommandCallbacks,
-  nameOf = (name: string): string => name,
-): void {
+export function addHostCommands(group: Command, callbacks: CommandCallbacks): void {
   const { finish, context } = callbacks;
   const subcommand = (name: string, description: string): Command =>
-    addSubcommand(group, nameOf(name), description, callbacks).addOption(
+    addSubcommand(group, name, description, callbacks).addOption(
       new Option('--local', 'use the host of the runs folder although you are logged in').conflicts('host'),
     );
   const dispatch = async (

@@ -44,7 +44,6 @@ import {
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
 import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
-import { RenamedOption } from '../common/renamed.ts';
 import {
   flaggedRunFile,
   hasRunFlags,
@@ -83,8 +82,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .option(...VERBOSE_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
     .addOption(
-      new RenamedOption(
-        'wait',
+      new Option(
         '--idle-timeout <seconds>',
         'fail a run after this long without any island; default: wait until islands return',
       ).argParser(seconds(1, 1e7)),
@@ -95,13 +93,9 @@ export function registerServe({ command, finish, context }: Registrar): void {
       duration,
     )
     .addOption(
-      new RenamedOption(
-        'lease',
-        '--heartbeat-timeout <seconds>',
-        'time without a heartbeat after which an island is dropped',
-      )
+      new Option('--heartbeat-timeout <seconds>', 'time without a heartbeat after which an island is dropped')
         .argParser(seconds(1, 3_600))
-        .default(SERVE_DEFAULTS.lease),
+        .default(SERVE_DEFAULTS.heartbeatTimeout),
     )
     .option('--no-lan', 'do not announce the run on the local network')
     .option(
@@ -110,13 +104,9 @@ export function registerServe({ command, finish, context }: Registrar): void {
     )
     .option('--blobs <url>', 's3://BUCKET/PREFIX for checkpoints and merges; default: files in the run folder')
     .addOption(
-      new RenamedOption(
-        'storePatience',
-        '--store-timeout <seconds>',
-        'how long to retry while --store or --blobs is unreachable',
-      )
+      new Option('--store-timeout <seconds>', 'how long to retry while --store or --blobs is unreachable')
         .argParser(seconds(1, 86_400))
-        .default(SERVE_DEFAULTS.storePatience),
+        .default(SERVE_DEFAULTS.storeTimeout),
     )
     .option(
       '--merge-workers <n>',
@@ -126,17 +116,12 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .option('--max-up <rate>', 'limit on total upload bandwidth to all islands: 100Mbit/s', linkCap)
     .option('--data-root <folder>', 'folder from which submitted runs may read data; may be repeated', collect)
     .addOption(
-      new RenamedOption(
-        'mostRuns',
-        '--max-runs <n>',
-        'maximum runs on this host when several hosts share --store and --blobs',
-      )
+      new Option('--max-runs <n>', 'maximum runs on this host when several hosts share --store and --blobs')
         .argParser(whole(1, 10_000))
         .default(1_000),
     )
     .addOption(
-      new RenamedOption(
-        'reachedAt',
+      new Option(
         '--peer-address <host:port>',
         'address at which other hosts with the same --store reach this one; default: its network addresses',
       ).argParser(collect),
@@ -212,7 +197,7 @@ export async function serve(file: string | undefined, options: Options, context:
   }
   // With --exit-on-stdin-close, `train` started this host and its islands, and stops the islands itself.
   const parentGone = new AbortController();
-  if (options.parent === true) onParentGone(() => parentGone.abort());
+  if (options.exitOnStdinClose === true) onParentGone(() => parentGone.abort());
   const interrupt = stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK']);
   const handOver = stopSignal(['SIGTERM']);
   const anyStop = AbortSignal.any([parentGone.signal, interrupt, handOver]);
@@ -386,8 +371,6 @@ const joinCommand = (isExternal: boolean, invitation: string): string =>
   isExternal ? `HELIOTROPE_INVITATION='${invitation}' python train.py` : `heliotrope join '${invitation}'`;
 
 function writeLine(line: ServeLine): void {
-  // Deprecated: the earlier name of this line, for scripts that still wait for it.
-  if (line.kind === 'join-request') process.stdout.write(`${json({ ...line, kind: 'knock' })}\n`);
   process.stdout.write(`${json(line)}\n`);
 }
 

@@ -27,7 +27,7 @@ export interface ShareOptions {
 
 export interface FetchOptions extends ShareOptions {
   readonly state?: string;
-  readonly patience: number;
+  readonly timeout: number;
 }
 
 /** `runs share`: writes a folder with a run's model, without keys, logs or per-site scores. */
@@ -92,7 +92,7 @@ export async function fetchRun(link: string, options: FetchOptions, context: Com
   const signal = stopSignal();
   const [routes, identity] = [routesOf(read, []), await loadOrCreateIdentity(key)];
   try {
-    report(out, await fetchResult({ routes, run, name, identity, out, patienceS: options.patience, signal }), context);
+    report(out, await fetchResult({ routes, run, name, identity, out, patienceS: options.timeout, signal }), context);
     return 0;
   } catch (error) {
     if (signal.aborted) return 130;

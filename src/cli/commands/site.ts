@@ -1,3 +1,4 @@
+import { Option } from 'commander';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
@@ -34,7 +35,6 @@ import { stateFolder } from '../../util/state-folder.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
 import { collect, number, reconnectTimeoutOption, seconds, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal } from '../common/context.ts';
-import { RenamedOption } from '../common/renamed.ts';
 import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 import { type FetchOptions, fetchRun } from './share.ts';
 import { type BudgetOptions, budget, spendingIn } from './site-budget.ts';
@@ -89,7 +89,7 @@ export function registerSite({ command, finish, context }: Registrar): void {
     .description('download the result of an ended run that this site took part in')
     .option('--out <folder>', 'folder to create; default: NAME-result')
     .addOption(
-      new RenamedOption('patience', '--timeout <seconds>', 'how long to wait for a run that has not ended')
+      new Option('--timeout <seconds>', 'how long to wait for a run that has not ended')
         .argParser(seconds(0, 1e7))
         .default(10),
     )

@@ -5,7 +5,6 @@ import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { duration } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
-import { oldCommandName } from '../common/renamed.ts';
 
 export interface TokenOptions {
   readonly role: Role;
@@ -24,16 +23,15 @@ export function registerToken({ command, finish, context }: Registrar): void {
     'create, list and revoke API tokens',
     '  heliotrope token create --role viewer --name grafana\n  heliotrope token create --role owner --run my-run --island attic\n  heliotrope token list\n  heliotrope token revoke ID',
   );
-  for (const name of ['create', oldCommandName('token create')])
-    token
-      .command(name, { hidden: name !== 'create' })
-      .description('create a token and print it once')
-      .addOption(new Option('--role <role>', 'role that the token grants').choices(ROLES).default('viewer'))
-      .option('--name <name>', 'label for the token')
-      .option('--expires <time>', 'how long the token is valid: 24h, 90d; default: 90d', duration)
-      .option('--run <run>', 'restrict the token to this run')
-      .option('--island <name>', 'with --role owner: the island that the token may control')
-      .action((options: TokenOptions) => finish(makeToken(options, context())));
+  token
+    .command('create')
+    .description('create a token and print it once')
+    .addOption(new Option('--role <role>', 'role that the token grants').choices(ROLES).default('viewer'))
+    .option('--name <name>', 'label for the token')
+    .option('--expires <time>', 'how long the token is valid: 24h, 90d; default: 90d', duration)
+    .option('--run <run>', 'restrict the token to this run')
+    .option('--island <name>', 'with --role owner: the island that the token may control')
+    .action((options: TokenOptions) => finish(makeToken(options, context())));
   token
     .command('list')
     .description('list tokens, browser sessions and sign-in links')

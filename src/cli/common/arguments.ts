@@ -4,7 +4,6 @@ import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../../engine-choice/options.ts';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { MAX_STREAMS } from '../../protocol/streams.ts';
 import { parseAmount } from '../../util/format.ts';
-import { RenamedOption } from './renamed.ts';
 
 /** Argument parsers and shared options. Commander prefixes a parser's error with the option and its value. */
 
@@ -137,18 +136,11 @@ export const STREAMS_OPTION = [
   whole(1, MAX_STREAMS),
 ] as const;
 export const reconnectTimeoutOption = (defaultS: number): Option =>
-  new RenamedOption(
-    'patience',
-    '--reconnect-timeout <seconds>',
-    'how long to retry while the coordinator is unreachable',
-  )
+  new Option('--reconnect-timeout <seconds>', 'how long to retry while the coordinator is unreachable')
     .argParser(seconds(0, 1e7))
     .default(defaultS);
 export const exitOnStdinCloseOption = (description = 'stop when stdin is closed'): Option =>
-  new RenamedOption('parent', '--exit-on-stdin-close', description);
-/** @deprecated Use `reconnectTimeoutOption`. */
-export const retryOption = (defaultS: number) =>
-  ['--patience <seconds>', 'how long to retry while the coordinator is unreachable', number(0, 1e7), defaultS] as const;
+  new Option('--exit-on-stdin-close', description);
 export const deviceOption = (): Option =>
   new Option('--device <name>', 'device to train on; auto picks the fastest that passes a self-test')
     .choices(DEVICE_OPTIONS)
@@ -198,9 +190,7 @@ export const withAddress = (command: Command, port: number): Command =>
 
 /** Keeps an order open, for runs that can wait until providers have solar power. */
 export const keepOpenOption = (): Option =>
-  new RenamedOption('stand', '--keep-open', 'keep the order open until the run ends; default: two minutes');
-/** @deprecated Use `keepOpenOption`. */
-export const STAND = ['--stand', 'keep the order open until the run ends; default: two minutes'] as const;
+  new Option('--keep-open', 'keep the order open until the run ends; default: two minutes');
 
 /** Adds the options for a tenant's requirements on rented islands. */
 export const withConditions = (command: Command): Command =>

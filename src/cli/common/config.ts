@@ -4,7 +4,6 @@ import { parse } from 'yaml';
 import { decodeYaml } from '../../formats/yaml-text.ts';
 import { booleanOf } from '../../formats/yaml-values.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { givenTwice, RenamedOption } from './renamed.ts';
 
 /**
  * Fills in the options that the command line omits: first from the environment (`HELIOTROPE_PORT` for `--port`), then
@@ -25,24 +24,11 @@ export function configure(
   const file = command.opts<{ config?: string }>().config ?? environment.HELIOTROPE_CONFIG;
   const settings = file === undefined ? {} : readSettings(file, command.name(), options);
   for (const option of unset) {
-    const variables = namesOf(option).map((name) => `HELIOTROPE_${name.replaceAll('-', '_').toUpperCase()}`);
-    const variable = onlyOne(variables.filter((name) => Boolean(environment[name])));
-    const key = onlyOne(
-      namesOf(option).filter((name) => settings[name] !== undefined),
-      `${file}: `,
-    );
-    if (variable !== undefined) set(command, option, environment[variable], variable, 'env');
-    else if (key !== undefined) set(command, option, settings[key], `${file}: ${key}`, 'config');
+    const key = option.name();
+    const variable = `HELIOTROPE_${key.replaceAll('-', '_').toUpperCase()}`;
+    if (environment[variable]) set(command, option, environment[variable], variable, 'env');
+    else if (settings[key] !== undefined) set(command, option, settings[key], `${file}: ${key}`, 'config');
   }
-}
-
-/** The option's name without dashes, and its earlier name if it has one. */
-const namesOf = (option: Option): readonly string[] =>
-  option instanceof RenamedOption ? [option.name(), option.oldFlag.slice(2)] : [option.name()];
-
-function onlyOne([name, old]: readonly string[], place?: string): string | undefined {
-  if (name !== undefined && old !== undefined) throw givenTwice(name, old, place);
-  return name;
 }
 
 /** @throws HelioError unless the file is a YAML mapping */
@@ -69,7 +55,7 @@ export function readMapping(file: string): Readonly<Record<string, unknown>> {
 function readSettings(file: string, command: string, options: readonly Option[]): Readonly<Record<string, unknown>> {
   const settings = readMapping(file);
   const known = options.map((option) => option.name());
-  const unknown = Object.keys(settings).find((key) => !options.flatMap(namesOf).includes(key));
+  const unknown = Object.keys(settings).find((key) => !known.includes(key));
   if (unknown === undefined) return settings;
   throw new HelioError(
     'HELIO-1006',

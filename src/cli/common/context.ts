@@ -77,9 +77,9 @@ export async function untilAborted(signal: AbortSignal): Promise<void> {
 }
 
 /** {@link stopSignal}, which with `--exit-on-stdin-close` also aborts when stdin ends. */
-export function stopSignalFor({ parent }: { readonly parent?: boolean }): AbortSignal {
+export function stopSignalFor({ exitOnStdinClose }: { readonly exitOnStdinClose?: boolean }): AbortSignal {
   const parentGone = new AbortController();
-  if (parent === true) onParentGone(() => parentGone.abort(stopReason('the parent process closed stdin')));
+  if (exitOnStdinClose === true) onParentGone(() => parentGone.abort(stopReason('the parent process closed stdin')));
   return AbortSignal.any([stopSignal(), parentGone.signal]);
 }
 

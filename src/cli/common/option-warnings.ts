@@ -1,7 +1,6 @@
 import type { Command } from 'commander';
 import { flagWarnings } from '../../api/ignored-options.ts';
 import { tell } from './context.ts';
-import { RenamedOption } from './renamed.ts';
 
 /**
  * Makes every command below `parent` warn of options without effect. Call it after the commands are registered, so
@@ -26,7 +25,5 @@ function warningsOf(command: Command, name: string): readonly string[] {
     return source === 'cli' || (source === 'config' && options[key] !== false);
   });
   const argument = command.args[0] ?? (name === 'join' ? process.env.HELIOTROPE_INVITATION : undefined);
-  const renamed = command.options.filter((option) => option instanceof RenamedOption);
-  const flags = Object.fromEntries(renamed.map((option) => [option.attributeName(), option.long!]));
-  return flagWarnings(name, { ...options, argument }, given, flags);
+  return flagWarnings(name, { ...options, argument }, given);
 }

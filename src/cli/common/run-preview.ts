@@ -14,7 +14,7 @@ export interface PreviewOptions {
   readonly link: string;
   readonly name: string;
   readonly state?: string;
-  readonly patience: number;
+  readonly reconnectTimeout: number;
 }
 
 /** The identity that the site presents to the host, with the same name and key as for `join`. */
@@ -34,6 +34,6 @@ export async function previewIdentity({ link, name, state }: PreviewOptions, { e
 }
 
 export const previewConnection = (
-  { link, patience }: PreviewOptions,
+  { link, reconnectTimeout }: PreviewOptions,
   log: (sentence: string) => void,
-): Parameters<typeof readTerms>[1] => ({ routes: routesOf(readLink(link), []), patienceS: patience, log });
+): Parameters<typeof readTerms>[1] => ({ routes: routesOf(readLink(link), []), patienceS: reconnectTimeout, log });

@@ -4,7 +4,9 @@ import type { DeployedIsland } from './island.ts';
 
 /** Options of `heliotrope-island join` that `heliotrope join` also has. */
 const SHARED_OPTIONS: readonly string[] =
-  '--name --device --threads --data --site --state --patience --no-evaluate --parent --quiet'.split(' ');
+  '--name --device --threads --data --site --state --reconnect-timeout --no-evaluate --exit-on-stdin-close --quiet'.split(
+    ' ',
+  );
 /** deploy/island-entrypoint.sh has the same two lists. */
 const PYTHON_OPTIONS: readonly string[] = ['--compile', '--no-compile', '--exact', '--invitation-file'];
 const PYTHON_DEVICES: readonly string[] = ['xpu', 'mps'];

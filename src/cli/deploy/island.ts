@@ -51,7 +51,7 @@ export function torchrun(
 ): string {
   const program =
     script === undefined
-      ? `-m heliotrope join --device ${gpus === 0 ? 'cpu' : 'cuda'} --name "$HELIOTROPE_NAME" --patience ${RETRY_TIMEOUT_S}`
+      ? `-m heliotrope join --device ${gpus === 0 ? 'cpu' : 'cuda'} --name "$HELIOTROPE_NAME" --reconnect-timeout ${RETRY_TIMEOUT_S}`
       : posixQuote(forTorchrun(script));
   return [
     `torchrun --nnodes=${nodes} --nproc-per-node=${Math.max(1, gpus)} --max-restarts=${MAX_RESTARTS}`,

@@ -69,6 +69,3 @@ export async function checkEngines(
   return { findings, selection };
 }
 
-/** @deprecated Use {@link checkEngines}. */
-export const engineFindings = async (environment: NodeJS.ProcessEnv): Promise<readonly Finding[]> =>
-  (await checkEngines(environment)).findings;

@@ -131,9 +131,9 @@ export async function order(
     Conditions & {
       readonly budget: string;
       readonly islands?: number;
-      readonly byHand?: boolean;
-      readonly stand?: boolean;
-      readonly parent?: boolean;
+      readonly manual?: boolean;
+      readonly keepOpen?: boolean;
+      readonly exitOnStdinClose?: boolean;
     },
   context: CommandContext,
 ): Promise<number> {
@@ -146,7 +146,7 @@ export async function order(
   requireRentable(job);
   const over = new AbortController();
   stopSignal().addEventListener('abort', () => over.abort());
-  if (options.parent === true) onParentGone(() => over.abort());
+  if (options.exitOnStdinClose === true) onParentGone(() => over.abort());
   let answeredMs = performance.now();
   const poll = setInterval(async () => {
     const stage = await stageOf(folder);
@@ -158,8 +158,8 @@ export async function order(
       client,
       prefer: options.prefer ?? job.market?.prefer,
       budgetMicro: parseCredits(options.budget),
-      accepts: options.byHand !== true,
-      stands: options.stand === true,
+      accepts: options.manual !== true,
+      stands: options.keepOpen === true,
       outlastsDeployment: true,
       say: tell,
       signal: over.signal,

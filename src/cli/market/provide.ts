@@ -49,7 +49,7 @@ export interface ProvideOnMarket extends EngineOptions {
   /** Credits per hour of training. */
   readonly price?: string;
   /** Notice period in seconds that the provider gives tenants before it leaves. */
-  readonly notice?: number;
+  readonly gracePeriod?: number;
   /** A file of pricing rules. */
   readonly prices?: string;
   readonly threads?: number;
@@ -57,7 +57,7 @@ export interface ProvideOnMarket extends EngineOptions {
   /** The offered uplink bandwidth in Mbit/s. */
   readonly uplink?: number;
   readonly attribute?: Readonly<Record<string, string>>;
-  readonly parent?: boolean;
+  readonly exitOnStdinClose?: boolean;
 }
 
 export const DEFAULT_NOTICE_S = 60;
@@ -76,7 +76,7 @@ export async function provideOnMarket(
   context: CommandContext,
 ): Promise<number> {
   const {
-    notice = DEFAULT_NOTICE_S,
+    gracePeriod = DEFAULT_NOTICE_S,
     threads = availableParallelism(),
     region = null,
     uplink = null,
@@ -155,7 +155,7 @@ export async function provideOnMarket(
       mark();
     },
     openLink: () => openIslandLink({}, () => linkCapsAt(latest.policy, Date.now(), latest.location.timeZone), tell),
-    rules: { noticeS: notice, validS: VALID_S },
+    rules: { noticeS: gracePeriod, validS: VALID_S },
     priceFor: priceAsker(prices, client),
     folder: path.join(stateFolder(context.environment), 'leases'),
     receiptsFolder: path.join(stateFolder(context.environment), 'receipts'),
@@ -283,7 +283,7 @@ export const offerArguments = ({
   market,
   price,
   prices,
-  notice,
+  gracePeriod,
   threads,
   region,
   uplink,
@@ -295,7 +295,7 @@ export const offerArguments = ({
     market,
     price,
     prices: prices && path.resolve(prices),
-    'grace-period': notice && `${notice}s`,
+    'grace-period': gracePeriod && `${gracePeriod}s`,
     threads,
     region,
     uplink: uplink && `${uplink}Mbit/s`,

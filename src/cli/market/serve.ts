@@ -5,11 +5,12 @@ import { marketFolder } from '../../market/server/market-host.ts';
 import { MARKET_PORT } from '../common/choices.ts';
 import { type CommandContext, print, stopSignalFor, tell, untilAborted } from '../common/context.ts';
 
-export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 'lease' | 'storePatience'> {
+export interface MarketServeOptions
+  extends Omit<ServeOptions, 'lan' | 'idleTimeout' | 'heartbeatTimeout' | 'storeTimeout'> {
   /** Percent of each payment for work. */
   readonly fee?: number;
   /** Heartbeat timeout of market participants in seconds. */
-  readonly silence?: number;
+  readonly heartbeatTimeout?: number;
 }
 
 export async function serveMarket(options: MarketServeOptions, context: CommandContext): Promise<number> {
@@ -19,14 +20,14 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   const at = listenAddress(before === undefined ? { ...options, port: options.port ?? MARKET_PORT } : options, before);
   const host = await RunHost.open({
     // The run options are unused, since this host has no runs.
-    ...hostOptions({ ...options, lan: false, wait: 0, lease: 0, storePatience: 0 }, at, context),
+    ...hostOptions({ ...options, lan: false, idleTimeout: 0, heartbeatTimeout: 0, storeTimeout: 0 }, at, context),
     folder,
     dataRoots: [],
     isLasting: false,
     hasMarket: true,
     marketRules: {
       ...(options.fee === undefined ? {} : { feePermille: Math.round(10 * options.fee) }),
-      ...(options.silence === undefined ? {} : { silentS: options.silence }),
+      ...(options.heartbeatTimeout === undefined ? {} : { silentS: options.heartbeatTimeout }),
     },
     emit: (_, line) => {
       if (line.kind === 'notice') tell(line.sentence);

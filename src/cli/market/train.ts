@@ -32,9 +32,9 @@ export interface OnMarket
   readonly budget?: string;
   readonly islands?: number;
   readonly resume?: string;
-  readonly stand?: boolean;
+  readonly keepOpen?: boolean;
   readonly verbose?: boolean;
-  readonly parent?: boolean;
+  readonly exitOnStdinClose?: boolean;
 }
 
 const LEASE_S = 15;
@@ -96,7 +96,7 @@ export async function trainOnMarket(
           budgetMicro,
           prefer: options.prefer ?? job.market?.prefer,
           accepts: true,
-          stands: options.stand === true,
+          stands: options.keepOpen === true,
           say,
           signal: over.signal,
         }),
@@ -109,7 +109,7 @@ export async function trainOnMarket(
       .finally(() => stop.abort());
   };
   const summary = await hostRun({
-    ...hostOptions({ ...options, lan: false, lease: LEASE_S, storePatience: STORE_TIMEOUT_S }, at, context),
+    ...hostOptions({ ...options, lan: false, heartbeatTimeout: LEASE_S, storeTimeout: STORE_TIMEOUT_S }, at, context),
     source:
       folder === undefined
         ? { kind: 'file', file: loaded.file, loaded, runs: context.runs }

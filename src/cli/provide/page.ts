@@ -21,7 +21,7 @@ export interface PageFlags extends EngineOptions {
   readonly threads?: number;
   /** Set by the service: it takes over when a page that runs in a terminal ends, and prints no link to its log. */
   readonly standby?: boolean;
-  readonly parent?: boolean;
+  readonly exitOnStdinClose?: boolean;
 }
 
 const STANDBY_MS = 3_000;

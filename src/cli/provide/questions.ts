@@ -25,13 +25,13 @@ export interface Flags {
   readonly lon?: string;
   readonly timeZone?: string;
   readonly gridRegion?: string;
-  readonly roof?: string;
+  readonly pvPeak?: string;
   readonly tilt?: string;
   readonly facing?: string;
   readonly exportLimit?: string;
   readonly battery?: string;
   readonly reserve?: string;
-  readonly quiet?: string;
+  readonly quietHours?: string;
   readonly power?: string;
   readonly monthlyData?: string;
   readonly mode?: string;
@@ -150,11 +150,11 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   // If a meter measures the home's power, the panels need no description.
   const defaultRoof = ask === undefined && !metered.power ? undefined : 'none';
   const roofW =
-    metered.power && flags.roof === undefined
+    metered.power && flags.pvPeak === undefined
       ? 0
       : await answer(
           '--pv-peak',
-          flags.roof,
+          flags.pvPeak,
           'Peak power of the solar panels (such as 8 kW, or none)',
           defaultRoof,
           parsePower,
@@ -193,7 +193,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
         );
   const quiet = await answer(
     '--quiet-hours',
-    flags.quiet,
+    flags.quietHours,
     'Quiet hours without training (such as 22:00-06:00, or none)',
     'none',
     parseHours,

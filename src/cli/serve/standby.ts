@@ -27,7 +27,7 @@ export async function standBy(
 ): Promise<StandbyOutcome> {
   const { runs } = context;
   // A standby host takes over only the run that it was started for.
-  const cluster = await joinCluster({ ...options, mostRuns: 0 }, context);
+  const cluster = await joinCluster({ ...options, maxRuns: 0 }, context);
   const name = file === undefined ? path.basename(options.resume!) : loadRun(file).job.name;
   if (cluster === undefined) {
     const folder = file === undefined ? findRun(runs, options.resume!) : path.join(runs, name);
@@ -47,9 +47,9 @@ export async function standBy(
 
 /** Joins the hosts that share a PostgreSQL database and a blob store. Returns undefined if either store is local. */
 export async function joinCluster(
-  { store, blobs, mostRuns = 1_000, reachedAt = [] }: SharedStores,
+  { store, blobs, maxRuns = 1_000, peerAddress = [] }: SharedStores,
   { runs }: CommandContext,
 ): Promise<Cluster | undefined> {
   if (store === undefined || blobs === undefined || !/^postgres(ql)?:\/\//.test(store)) return undefined;
-  return Cluster.join({ store, blobs, runs, mostRuns, reachedAt, say: tell });
+  return Cluster.join({ store, blobs, runs, mostRuns: maxRuns, reachedAt: peerAddress, say: tell });
 }

@@ -36,8 +36,6 @@ export interface HttpOptions {
   readonly steps: number;
   /** The host's bearer token. */
   readonly adminToken: string;
-  /** Accepts additional admin tokens. */
-  readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly state: () => RunState;
   /** Set while a resumed run waits for its islands. */
   readonly waiting?: () => ExplainedStatus | undefined;
@@ -170,12 +168,7 @@ const ROUTES = {
   }),
 } as const;
 
-/** Deprecated aliases of the two join request routes. */
-const DEPRECATED_ROUTES = {
-  joinRequests: createRoute({ ...ROUTES.joinRequests, path: '/v1/knocks', deprecated: true }),
-  answer: createRoute({ ...ROUTES.answer, path: '/v1/knocks/{island}', deprecated: true }),
-} as const;
-const JOIN_REQUEST_PATHS = ['/v1/join-requests', '/v1/join-requests/*', '/v1/knocks', '/v1/knocks/*'];
+const JOIN_REQUEST_PATHS = ['/v1/join-requests', '/v1/join-requests/*'];
 
 export function coordinatorApi(options: HttpOptions): OpenAPIHono {
   const { version, adminToken, metrics } = options;
@@ -185,7 +178,7 @@ export function coordinatorApi(options: HttpOptions): OpenAPIHono {
   const host = bearerAuth({
     verifyToken: (token, c) => {
       const { incoming } = (c.env ?? {}) as { readonly incoming?: IncomingMessage };
-      if (!isSameSecret(token, adminToken) && options.isAdminToken?.(token, incoming) !== true) return false;
+      if (!isSameSecret(token, adminToken)) return false;
       if (incoming !== undefined) options.isHost(incoming.socket);
       return true;
     },
@@ -219,10 +212,8 @@ export function coordinatorApi(options: HttpOptions): OpenAPIHono {
     }
     return c.json({ error: `No island ${name} asks to join.` }, 404);
   };
-  for (const routes of [ROUTES, DEPRECATED_ROUTES]) {
-    app.openapi(routes.joinRequests, (c) => c.json([...options.joinRequests()], 200));
-    app.openapi(routes.answer as typeof ROUTES.answer, answer);
-  }
+  app.openapi(ROUTES.joinRequests, (c) => c.json([...options.joinRequests()], 200));
+  app.openapi(ROUTES.answer, answer);
   addHostRoutes(app, options.host);
   addPlanRoute(app, options.plan);
   if (options.codes !== undefined) codeRoutes(app, options.codes);

@@ -27,13 +27,6 @@ const PHASES: readonly Phase[] = [
 ];
 const SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
-/** Deprecated names of four counters. They were released as gauges, and stay gauges. */
-const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: MetricSources) => number])[] = [
-  ['heliotrope_merges', ({ state }) => state.merges],
-  ['heliotrope_merged_tokens', ({ state }) => state.mergedTokens],
-  ['heliotrope_sent_bytes', ({ traffic }) => traffic().sentBytes],
-  ['heliotrope_received_bytes', ({ traffic }) => traffic().receivedBytes],
-];
 
 /** The minimum of the known values; NaN if there are none. */
 function minimum(values: readonly (number | null)[]): number {
@@ -98,7 +91,6 @@ export class RunMetrics {
       'Bytes received from islands since the coordinator started.',
       (o) => o.traffic().receivedBytes,
     );
-    for (const [name, value] of DEPRECATED_GAUGES) this.#gauge(name, `Deprecated: use ${name}_total.`, value);
     this.#byLabel(
       'heliotrope_slowest_link_bits_per_second',
       'Recent bandwidth of the slowest connected island, from it (up) and to it (down).',

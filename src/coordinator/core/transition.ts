@@ -39,16 +39,6 @@ export interface MergeHooks {
   advance?(tx: Transition, index: number, stage: Collecting): void;
   /** A merge is decided, and the next round is about to be planned for the islands that are then training. */
   beforePlan?(tx: Transition, contributions: readonly MergedUpdate[], runStep: number): void;
-  /**
-   * @deprecated Use `beforePlan`.
-   * @param plan plans the next round as usual, and returns the step at which it ends
-   * @returns that step, if the feature has called `plan` itself
-   */
-  planRound?(
-    tx: Transition,
-    merge: { readonly contributions: readonly MergedUpdate[]; readonly runStep: number },
-    plan: () => number,
-  ): number | undefined;
   /** Called before a merge is applied. `asked` are the islands whose updates were requested. */
   beforeMerge?(tx: Transition, index: number, asked: readonly string[], merged: readonly MergedUpdate[]): void;
   /** False excludes an island from the broadcast of the result. */

@@ -68,7 +68,6 @@ export interface ServerOptions {
   readonly isVoided?: ((invitation: string) => boolean) | undefined;
   /** The host's token for the HTTP API. */
   readonly adminToken: string;
-  readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly version: string;
   /** Returns the time of a monotonic clock in ms; `nowS` returns Unix time. */
   readonly nowMs: () => number;

@@ -46,10 +46,6 @@ export class Receipts {
     return this.#last;
   }
 
-  /** @deprecated A crash can separate a merge from these receipts. Use {@link sign} and {@link send}. */
-  merged(fragment: number, version: number, contributions: Contributions, peerOf: PeerOf): Promise<void> {
-    return this.issue(this.#take(fragment, version, contributions), peerOf);
-  }
 
   /** The receipts of a merge. The caller commits them with it, so that no crash leaves merged work unpaid. */
   sign(fragment: number, version: number, contributions: Contributions): Promise<ReceiptBatch> {

@@ -51,9 +51,4 @@ function withAllFields(file: string, { records, ...rest }: FileRecords): FileRec
 export const readJsonRecords = (file: string, namedAt?: string): readonly TaskRecord[] =>
   readTaskRecords(file, namedAt).records;
 
-/** @deprecated Use {@link readTaskRecords}. */
-export const readCsv = (file: string) =>
-  withAllFields(file, csvRecords(readTaskText(file), { name: file, code: READING.code })) as Required<FileRecords>;
 
-/** @deprecated Use {@link readTaskRecords}. */
-export const readCsvRecords = (file: string): readonly TaskRecord[] => readCsv(file).records;

@@ -78,5 +78,3 @@ export function choose<T>(what: string, { type }: TokenizerComponent, known: Rea
   throw new TypeError(`its ${what} is of type ${String(type)}; supported types are ${Object.keys(known).join(', ')}`);
 }
 
-/** @deprecated Use {@link TokenizerComponent}. */
-export type Part = TokenizerComponent;

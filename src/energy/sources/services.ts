@@ -366,5 +366,3 @@ export function zoneLookupOf(
   };
 }
 
-/** @deprecated Use {@link gbCarbonIntensityFeed}. */
-export const gbFeed = gbCarbonIntensityFeed;

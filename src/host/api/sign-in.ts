@@ -86,12 +86,12 @@ export function renewCookie(c: Context, options: SignInOptions): void {
 
 function byToken(c: Context, token: string, { grants, folder }: SignInOptions): Visitor | undefined {
   const [, run] = /^\/v1\/runs\/([A-Za-z0-9][A-Za-z0-9._-]{0,95})(?:\/|$)/.exec(c.req.path) ?? [];
-  if (run !== undefined && isAdminToken(path.join(folder, run), token, incomingOf(c)))
+  if (run !== undefined && isAdminToken(path.join(folder, run), token))
     return { role: 'operator', run, island: null, name: 'run.admin' };
   const found = grants.find(token, 'token');
   if (found !== undefined || c.req.path !== '/metrics') return found;
   // A run's operator token also grants access to that run's metrics.
-  const own = listRuns(folder).find((each) => isAdminToken(path.join(folder, each), token, incomingOf(c)));
+  const own = listRuns(folder).find((each) => isAdminToken(path.join(folder, each), token));
   return own === undefined ? undefined : { role: 'operator', run: own, island: null, name: 'run.admin' };
 }
 

@@ -300,14 +300,6 @@ async function writeFiles(
 export const readTakenRunFile = (folder: string): Promise<void> =>
   new Reader().call('takenJob', [folder]).then(adoptParsedFiles, refuseNewerRunFile);
 
-/** @deprecated Use {@link readTakenRunFile}. */
-export function requireParsableRunFile(runFile: string): void {
-  try {
-    readRunFile(runFile);
-  } catch (error) {
-    refuseNewerRunFile(error);
-  }
-}
 
 function refuseNewerRunFile(error: unknown): void {
   // Other errors are reported when the run resumes.

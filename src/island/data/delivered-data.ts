@@ -278,14 +278,3 @@ function read(
   return new ARRAYS[type](copy.buffer);
 }
 
-/** @deprecated Use {@link openDelivered}, which also opens streamed text. */
-export function streamedBatches(
-  port: DataPort,
-  index: StreamIndex,
-  batch: number,
-  context: number,
-  arePairs = false,
-): (number: number) => Promise<Batch> {
-  const batching = { batch, context, dpo: arePairs ? {} : undefined, inner: { microBatches: 1 } };
-  return readAhead(blockFeed(port, index, batching), 1).batches;
-}

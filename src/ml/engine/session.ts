@@ -55,11 +55,6 @@ export interface Runtime {
   requireMemory?(need: MemoryNeed): void;
 }
 
-/** A session that adds `fixed` to the inputs of every run. */
-export const withFeeds = (session: Session, fixed: Feeds): Session => ({
-  run: (feeds, into) => session.run({ ...fixed, ...feeds }, into),
-  release: () => session.release(),
-});
 
 export function floatTensor(data: Float32Array, shape: readonly number[]): Tensor {
   return new Tensor('float32', data, shape);

@@ -128,5 +128,3 @@ export function decodeAll(codec: Codec, payload: Uint8Array): Float32Array<Array
   return all;
 }
 
-/** @deprecated Use {@link EncodedUpdate}. */
-export type Sent = EncodedUpdate;

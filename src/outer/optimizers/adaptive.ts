@@ -1,4 +1,4 @@
-import { type Optimizer, withDeprecatedNames } from './optimizer.ts';
+import { type Optimizer } from './optimizer.ts';
 
 /**
  * FedAdam and FedYogi (Reddi et al., Adaptive Federated Optimization, arXiv 2003.00295, algorithm 2):
@@ -7,7 +7,7 @@ import { type Optimizer, withDeprecatedNames } from './optimizer.ts';
 const adaptive = (
   secondOf: (second: number, squared: number, fresh: number, secondMomentum: number) => number,
 ): Optimizer =>
-  withDeprecatedNames({
+  ({
     elementwise: true,
     initialSecondMoment: ({ adaptivity }) => adaptivity ** 2,
     step({ parameters, velocity, second }, delta, { rate, momentum, secondMomentum, adaptivity }, into) {

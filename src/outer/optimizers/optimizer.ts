@@ -34,18 +34,5 @@ export interface Optimizer {
   initialSecondMoment?(rates: Pick<Rates, 'adaptivity'>): number;
   /** Long-run step size along Δ, given the correlation ρ of consecutive Δ. Omit it for per-element learning rates. */
   effectiveStepSize?(rates: Rates, correlation: number): number;
-  /** @deprecated Use `initialSecondMoment`. */
-  secondAtFirst?(rates: Pick<Rates, 'adaptivity'>): number;
-  /** @deprecated Use `effectiveStepSize`. */
-  along?(rates: Rates, correlation: number): number;
 }
 
-/**
- * Adds the deprecated method names to a built-in optimizer. They take precedence over the standard names, so they are
- * not enumerable: a copy such as `{ ...nesterov }` can then override a method under either name.
- */
-export const withDeprecatedNames = (optimizer: Optimizer): Optimizer =>
-  Object.defineProperties(optimizer, {
-    secondAtFirst: { value: optimizer.initialSecondMoment },
-    along: { value: optimizer.effectiveStepSize },
-  });

@@ -181,5 +181,3 @@ export function seedsToOpen(
   });
 }
 
-/** @deprecated Use {@link MaskContext}. */
-export type Part = MaskContext;

@@ -39,7 +39,7 @@ export interface TextOptions {
   /** The maximum number of tokens to evaluate, with prompts. */
   readonly tokens?: number;
   /** The maximum length of a record, and the length of the windows of plain text. */
-  readonly context?: number;
+  readonly sequenceLength?: number;
   /** The field of the records that holds the text. */
   readonly field?: string;
   /** The fields that hold a prompt and its answer. Both are set, or neither. */
@@ -173,7 +173,7 @@ export async function textOfFiles(
   for (const kind of ['text', 'records', 'pairs'] as const) {
     if (kind === 'text' ? plain.size === 0 : !hasRecords) continue;
     const text = tokenized(tokenizer, passages, (document) => kindOf(document) === kind);
-    const context = options.context ?? Math.min(positions, DEFAULTS[kind === 'text' ? 'text' : 'records'].context);
+    const context = options.sequenceLength ?? Math.min(positions, DEFAULTS[kind === 'text' ? 'text' : 'records'].context);
     const records = recordsOf(text, kind === 'pairs');
     const isSplit = kind === 'records' && records.length > text.records;
     if (isSplit)

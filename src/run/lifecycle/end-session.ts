@@ -130,7 +130,6 @@ export async function runUntilEnded(
     throw error;
   } finally {
     parts.hashing.abort();
-    removeLocalToken(opened.folder);
     costs.close();
     await shards?.close(isOver);
     await checks?.close(isOver);

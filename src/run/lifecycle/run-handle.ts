@@ -391,7 +391,6 @@ function startCoordinator(
       sign: identity.sign,
       isVoided: voidedByRestore(folder),
       adminToken: adminTokenOf(folder),
-      isAdminToken: (token, request) => isAdminToken(folder, token, request),
       version: VERSION,
       nowMs: () => performance.now(),
       nowS,
@@ -494,8 +493,6 @@ async function announce(
   const { job } = prepared;
   const broken = invalidatedLinksNotice(lastServed(folder), served, job.name);
   if (broken !== undefined) tellOperator(broken);
-  if (port.isAnnounced) removeLocalToken(folder);
-  else writeLocalToken(folder);
   if (options.isJob) writeServed(folder, served);
   const invitation = options.isJob ? '' : await defaultInvitationLink(folder, served, identity, state.revoked);
   const hide = lan?.begin(served);

@@ -60,8 +60,6 @@ export class AwaitedModel {
     const identity = await runKeyOf(folder);
     // Creates the operator token, which local CLI commands need.
     adminTokenOf(folder);
-    if (port.isAnnounced) removeLocalToken(folder);
-    else writeLocalToken(folder);
     // A killed process may have left a partial upload.
     rmSync(partIn(folder), { force: true });
     const link = await defaultInvitationLink(folder, port.served(run, path.basename(folder)), identity);
@@ -86,7 +84,6 @@ export class AwaitedModel {
   /** Stops waiting in this process. A resumed run waits again. */
   end(): void {
     clearTimeout(this.#timer);
-    removeLocalToken(this.#opened.folder);
     this.#given.resolve(undefined);
   }
 

@@ -40,7 +40,7 @@ describe('a script for a host', () => {
       'cpu',
       '--name',
       name,
-      '--patience',
+      '--reconnect-timeout',
       '600',
     ]);
   });

@@ -88,7 +88,7 @@ it('any answers give a valid site file that can be simulated', async () => {
       fc.record({
         lat: fc.integer({ min: -65, max: 65 }).map(String),
         lon: fc.integer({ min: -180, max: 180 }).map(String),
-        roof: fc.constantFrom('none', '1 kW', '8 kW', '300 W', '30kWp'),
+        pvPeak: fc.constantFrom('none', '1 kW', '8 kW', '300 W', '30kWp'),
         tilt: fc.constantFrom('0', '30', '90'),
         facing: fc.constantFrom('south', 'east and west', '10'),
         battery: fc.constantFrom('none', '5 kWh', '13.5', '500 Wh'),

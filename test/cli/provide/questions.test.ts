@@ -42,7 +42,7 @@ describe('the location', () => {
   );
 
   it('takes the time zone from the town unless one is given', async () => {
-    const zoneOf = async (flags: Flags) => (await askAll({ town: 'Tokyo', roof: '4', ...flags }, undefined)).timeZone;
+    const zoneOf = async (flags: Flags) => (await askAll({ town: 'Tokyo', pvPeak: '4', ...flags }, undefined)).timeZone;
     expect([await zoneOf({}), await zoneOf({ timeZone: 'UTC' })]).toEqual(['Asia/Tokyo', 'UTC']);
   });
 });
@@ -81,13 +81,13 @@ it('keeps the reserve for a battery that is known only from a meter', async () =
 });
 
 it.each<[Flags, RegExp]>([
-  [{ roof: '300 W' }, /the panels produce \d+ W, the household uses \d+ W, and training needs 120 W/],
-  [{ roof: '2 kW', battery: '30 kWh', mode: 'sun' }, /the battery has no meter and may need the rest/],
-  [{ quiet: '06:00-20:00' }, /Quiet hours until 20:00/],
+  [{ pvPeak: '300 W' }, /the panels produce \d+ W, the household uses \d+ W, and training needs 120 W/],
+  [{ pvPeak: '2 kW', battery: '30 kWh', mode: 'sun' }, /the battery has no meter and may need the rest/],
+  [{ quietHours: '06:00-20:00' }, /Quiet hours until 20:00/],
   [{ mode: 'off' }, /mode is "off"/],
   [{ lat: '78' }, /the panels produce nothing/],
 ])('says why a winter day would not have trained with %j', async (flags, reason) => {
-  const answers = await askAll({ lat: '48', lon: '8', timeZone: 'Europe/Berlin', roof: '8 kW', ...flags }, undefined);
+  const answers = await askAll({ lat: '48', lon: '8', timeZone: 'Europe/Berlin', pvPeak: '8 kW', ...flags }, undefined);
   const text = siteText(answers);
   const { lines, json } = previewOf(parseSite(text, 'site.yaml'), {}, Date.UTC(2026, 11, 21, 22), false);
   expect(lines.find((line) => line.includes('would not have trained'))).toMatch(reason);
@@ -96,7 +96,7 @@ it.each<[Flags, RegExp]>([
 
 it('waits for the battery of a home in Munich that has no meter', async () => {
   const previewWith = async (battery: string, month: number) => {
-    const answers = await askAll({ town: 'Munich', roof: '8.4kW', battery, mode: 'sun' }, undefined);
+    const answers = await askAll({ town: 'Munich', pvPeak: '8.4kW', battery, mode: 'sun' }, undefined);
     const site = parseSite(siteText(answers), 'site.yaml');
     // The margin alone would end all winter training.
     const policy = { ...site.policy, unmeteredMarginPercent: 0 };
@@ -138,7 +138,7 @@ describe('the grid signal', () => {
     [{ town: 'Cardiff' }, { kind: 'gb-carbon-intensity' }],
     [{ town: 'Belfast, GB' }, { kind: 'constant' }],
   ])('follows %j', async (flags, intensity) => {
-    expect(intensityOf(await askAll({ ...flags, roof: 'none' }, undefined))).toMatchObject(intensity);
+    expect(intensityOf(await askAll({ ...flags, pvPeak: 'none' }, undefined))).toMatchObject(intensity);
   });
 
   it('is proposed in a question, which is repeated after an unknown region', async () => {

@@ -485,8 +485,6 @@ describe('the HTTP API', () => {
       '/v1/status',
       '/v1/join-requests',
       '/v1/join-requests/{island}',
-      '/v1/knocks',
-      '/v1/knocks/{island}',
       '/v1/invitations',
       '/v1/invitations/{invitation}/revoke',
       '/v1/receipts',

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
 import { accountInterval } from '../../../bench/energy/account-interval.ts';
-import { energyBetween } from '../../../deprecated/energy-counter.ts';
 import {
   type AverageIntensity,
   intervalLine,
@@ -105,21 +104,6 @@ test('nothing is counted twice', () => {
 
 test('an empty report has no quality', () => {
   expect(reportOf([])).toMatchObject({ quality: null, totalWh: 0 });
-});
-
-test('a counter yields the energy between two readings', () => {
-  expect(energyBetween({ atMs: 0, wh: 100 }, { atMs: 900_000, wh: 180 }, 400)).toBe(80);
-});
-
-test.each([
-  ['backwards', { atMs: 900_000, wh: 99 }, 'went backwards, from 100 to 99'],
-  ['with a jump', { atMs: 900_000, wh: 100_000 }, 'jumped by 99900 Wh'],
-  ['that is unknown', { atMs: 900_000, wh: Number.NaN }, 'reported 100 Wh and then NaN'],
-  ['with no elapsed time', { atMs: 0, wh: 120 }, '0 ms after'],
-])('a counter %s is refused', (_, later, what) => {
-  const error = refusal(() => energyBetween({ atMs: 0, wh: 100 }, later, 400));
-  expect(error.code).toBe('HELIO-1012');
-  expect(error.what).toContain(what);
 });
 
 test('energy that the home meters do not explain is unallocated', () => {

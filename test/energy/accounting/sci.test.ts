@@ -1,6 +1,4 @@
 import { expect, test } from 'vitest';
-import { gPerKWhFromPoundsPerMWh } from '../../../deprecated/energy-helpers.ts';
-import { providerScore } from '../../../deprecated/provider-score.ts';
 import {
   networkEnergy,
   SUSTAINABLE_WEB_DESIGN,
@@ -18,15 +16,6 @@ test('SCI is (O + M) per R', () => {
   expect(softwareCarbonIntensity(90, 10, 1e9, 'training token').gPerUnit).toBe(1e-7);
 });
 
-test('the provider score includes failed runs, and names its denominator', () => {
-  const score = providerScore([
-    { operationalG: 70, embodiedG: 10, tokens: 800, inModel: true },
-    { operationalG: 15, embodiedG: 5, tokens: 200, inModel: false },
-  ]);
-  expect(score.gross).toMatchObject({ gPerUnit: 0.1, unit: 'training token of all runs' });
-  expect(score.effective).toMatchObject({ gPerUnit: 0.125, unit: 'training token of the published model' });
-});
-
 test('invalid input is rejected', () => {
   const hour = { totalG: 1, lifeHours: 1, reservedHours: 1, share: 1 };
   expect(() => embodiedG({ ...hour, reservedHours: 2 })).toThrow('2 of 1 hours');
@@ -38,8 +27,4 @@ test('invalid input is rejected', () => {
 test('network energy names its assumption', () => {
   expect(networkEnergy(2e9, SUSTAINABLE_WEB_DESIGN)).toMatchObject({ wh: 118, origin: { quality: 'assumed' } });
   expect(networkEnergy(2e9, SUSTAINABLE_WEB_DESIGN).origin.method).toContain('59 Wh/GB: Sustainable Web Design');
-});
-
-test('converts lb/MWh to g/kWh', () => {
-  expect(gPerKWhFromPoundsPerMWh(1000)).toBeCloseTo(453.592);
 });

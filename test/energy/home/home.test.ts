@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { runHome } from '../../../deprecated/run-home.ts';
 import { checkBattery } from '../../../src/energy/home/battery.ts';
 import { balance, batteryOf, hoursLeft, NO_BATTERY, reserveWh } from '../../../src/energy/home/index.ts';
 import { HelioError } from '../../../src/util/errors.ts';
+import { runHome } from '../../shared/run-home.ts';
 
 const BATTERY = batteryOf(10_000, 5000, 4000, 0.81);
 const HOME = { battery: BATTERY, reserveWh: 2000, exportLimitW: Infinity, importLimitW: Infinity };

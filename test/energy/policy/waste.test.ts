@@ -223,14 +223,14 @@ describe('setting the mode', () => {
     expect(siteWith({ solar: undefined, meters: [], ...tariff(-0.1) }).policy.mode).toBe('waste'));
 
   it('is written and previewed by provide', async () => {
-    const flags = { lat: '45', lon: '0', timeZone: 'UTC', roof: '8kW', exportLimit: '0', mode: 'waste' };
+    const flags = { lat: '45', lon: '0', timeZone: 'UTC', pvPeak: '8kW', exportLimit: '0', mode: 'waste' };
     const site = parseSite(siteText(await askAll(flags, undefined), FILE.meters), 'site.yaml');
     expect(site).toMatchObject({ solar: { exportLimitW: 0 }, policy: { mode: 'waste' } });
     expect(previewOf(site, {}, NOON_MS, false).json.today.trainedHours).toBeGreaterThan(8);
     await expect(askAll({ ...flags, exportLimit: 'none' }, undefined)).rejects.toThrow(/is not a power/);
     await expect(askAll({ ...flags, exportLimit: '70' }, undefined)).rejects.toThrow(/is 70000 W, more than/);
     expect(await askAll({ ...flags, exportLimit: '70%' }, undefined)).toMatchObject({ exportLimitW: 5_600 });
-    await expect(askAll({ ...flags, roof: 'none' }, undefined)).rejects.toThrow(/needs the size of the solar panels/);
+    await expect(askAll({ ...flags, pvPeak: 'none' }, undefined)).rejects.toThrow(/needs the size of the solar panels/);
   });
 
   it('trains a simulated home on curtailed power', () => {

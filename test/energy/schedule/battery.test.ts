@@ -3,7 +3,6 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { type BatteryPlan, planBattery } from '../../../bench/energy/solvers/battery.ts';
 import type { LpSolver } from '../../../bench/energy/solvers/lp-solver.ts';
 import { loadHighs } from '../../../bench/energy/solvers/milp.ts';
-import { runHome } from '../../../deprecated/run-home.ts';
 import {
   batteryOf,
   type FlowsBuffer,
@@ -11,6 +10,7 @@ import {
   importWh as importOf,
   NO_BATTERY,
 } from '../../../src/energy/home/index.ts';
+import { runHome } from '../../shared/run-home.ts';
 
 let solve: LpSolver;
 beforeAll(async () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { runHome } from '../../../deprecated/run-home.ts';
 import { batteryOf, type Home, importWh, NO_BATTERY } from '../../../src/energy/home/index.ts';
 import { HomeAhead, type Outlook } from '../../../src/energy/schedule/caused.ts';
+import { runHome } from '../../shared/run-home.ts';
 import { seeded } from './islands.ts';
 
 /** Checks the counterfactual emissions of an hour of training against simulating the home with and without it. */

@@ -1,7 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { LpSolver } from '../../../bench/energy/solvers/lp-solver.ts';
 import { loadHighs, planMilp } from '../../../bench/energy/solvers/milp.ts';
-import { budgetCurves } from '../../../deprecated/budget-curves.ts';
 import { planGreedy } from '../../../src/energy/schedule/greedy.ts';
 import type { PlanIsland, PlanJob, Planned, PlanResult } from '../../../src/energy/schedule/types.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
@@ -94,11 +93,4 @@ describe('bad input', () => {
     const result = planGreedy([islandOf('a', [-84], [10])], { tokens: 1, deadlineMs: HOUR_MS, objective: 'carbon' });
     expect(result).toMatchObject({ kind: 'refused', message: expect.stringContaining('-84') });
   });
-});
-
-it('publishes the plan as Wh per hour, with NaN after its end', () => {
-  const islands = [islandOf('a', [300, 300, 300], [300, 100, 200])];
-  const plan = planned(planGreedy(islands, { tokens: 45_000, deadlineMs: 3 * HOUR_MS, objective: 'carbon' }));
-  const [curve] = budgetCurves(islands, plan, HOUR_MS, 3);
-  expect([...curve!.values].map((wh) => Math.round(wh * 1e6) / 1e6)).toEqual([300, 150, Number.NaN]);
 });

@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { windowsOf } from '../../../deprecated/energy-helpers.ts';
 import { type GridOperatorConfig, gridOperatorSchema } from '../../../src/energy/site/grid-operator-schema.ts';
 import { GridOperator } from '../../../src/energy/sources/grid-operator.ts';
 import { durationMs, eventSchema } from '../../../src/energy/sources/openadr.ts';
 import { adrEvent, type LocalVtn, localVtn } from '../../services/vtn.ts';
+import { windowsOf } from '../../shared/event-windows.ts';
 
 const NOON = Date.parse('2026-03-10T12:00:00Z');
 const MINUTE = 60_000;

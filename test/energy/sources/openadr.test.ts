@@ -3,12 +3,12 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { windowsOf } from '../../../deprecated/energy-helpers.ts';
 import { gridOperatorSchema } from '../../../src/energy/site/grid-operator-schema.ts';
 import { GridOperator } from '../../../src/energy/sources/grid-operator.ts';
 import { eventSchema } from '../../../src/energy/sources/openadr.ts';
 import { type HttpDevice, httpDevice, type Said } from '../../services/http-device.ts';
 import { adrEvent } from '../../services/vtn.ts';
+import { windowsOf } from '../../shared/event-windows.ts';
 
 const NOON = Date.parse('2026-03-10T12:00:00Z');
 const HOUR = 3_600_000;

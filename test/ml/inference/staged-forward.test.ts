@@ -1,12 +1,15 @@
 import { describe, expect, it } from 'vitest';
-import { evaluateInStages } from '../../../deprecated/inference.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import type { Runtime } from '../../../src/ml/engine/session.ts';
+import { fetchFloats } from '../../../src/ml/engine/session.ts';
 import { logLikelihoods } from '../../../src/ml/inference/likelihood.ts';
+import { runInStages } from '../../../src/ml/inference/staged-forward.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf, withContext } from '../../../src/ml/models/model.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { inMemory, LazyArrays } from '../../../src/ml/tensor/tensor-source.ts';
+import { batchFeeds } from '../../../src/ml/training/trainer.ts';
+import { evaluationGraph } from '../../../src/ml/training/training-graph.ts';
 import { expectedOf, folderOf } from '../models/bases.ts';
 
 describe.each(['llama-tied-mqa', 'qwen3-biases', 'gpt2'])('evaluating %s in stages', (name) => {
@@ -33,9 +36,15 @@ describe.each(['llama-tied-mqa', 'qwen3-biases', 'gpt2'])('evaluating %s in stag
       count: targets.length,
     };
     const used = withContext(model as LanguageConfig, tokens.length);
-    const result = await evaluateInStages(used, parameters, 1, [batch, batch], { runtime, threads: 1, maxBytes });
-    expect(result.tokens).toBe(2 * targets.length);
-    expect(result.lossSum / result.tokens).toBeCloseTo(whole.loss, 4);
+    const feeds = [batchFeeds(batch), batchFeeds(batch)];
+    const losses: number[] = [];
+    for await (const { lossSum } of runInStages(evaluationGraph(used, 1), parameters, feeds, {
+      runtime,
+      threads: 1,
+      maxBytes,
+    }))
+      losses.push((await fetchFloats(lossSum!))[0]! / targets.length);
+    expect(losses).toEqual(Array(2).fill(expect.closeTo(whole.loss, 4)));
     // A matrix and its bias are never separated.
     expect(Math.max(...stageBytes)).toBeLessThanOrEqual(Math.max(maxBytes, 1.5 * Math.max(...sizes)));
   });

@@ -2,12 +2,12 @@ import { cpSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { intTensor } from '../../../src/ml/engine/session.ts';
 import { loadAdapter, mergeAdapters, saveAdapter } from '../../../src/ml/models/adapter.ts';
 import { loadWeights, saveWeights, withoutLora } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
+import { decodeSafetensors, encodeSafetensors } from '../../shared/safetensors-in-memory.ts';
 import { compute, disagreeing, FIXTURES, ids, models, relativeError, unpackFloats } from './reference.ts';
 
 const temporary = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-models-'));

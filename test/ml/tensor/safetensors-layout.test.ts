@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { decodeSafetensors, encodeSafetensors, type StoredTensor } from '../../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors, writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
 import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory, joinArrays, LazyArrays, lazySources, sourceOf } from '../../../src/ml/tensor/tensor-source.ts';
+import { decodeSafetensors, encodeSafetensors, type StoredTensor } from '../../shared/safetensors-in-memory.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-layout-'));
 const file = path.join(folder, 'f.safetensors');

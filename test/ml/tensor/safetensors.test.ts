@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
+import { decodeSafetensors, encodeSafetensors } from '../../shared/safetensors-in-memory.ts';
 
 const f32 = (shape: readonly number[], begin: number, end: number) => ({
   dtype: 'F32',

@@ -21,7 +21,7 @@ afterEach(async () => {
 
 const commandFile = (): string => path.join(folder, 'service-command.json');
 const log = (): string => readFileSync(path.join(folder, 'service.log'), 'utf8').replace(/^\S+Z service: /gm, '');
-/** Runs until its stdin ends, as `join --parent` does. */
+/** Runs until its stdin ends, as `join --exit-on-stdin-close` does. */
 const ISLAND = 'echo "start $LINK" >&2; cat; echo "leave $LINK" >&2; exit 130';
 
 function install(script: string, link = 'a', stopTimeoutS = 60): void {

@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
-import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type AggregationState,
@@ -19,6 +18,7 @@ import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
 import { type Fragment, shapeOf, type TensorLayout } from '../../../src/outer/fragments/fragments.ts';
 import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';
 import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
+import { decodeSafetensors, encodeSafetensors } from '../../shared/safetensors-in-memory.ts';
 import { cases } from '../../soak.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoint-'));

@@ -4,7 +4,6 @@ import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { runIsland } from '../../../src/island/node/run-island.ts';
 import { openSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
@@ -14,6 +13,7 @@ import { islandPath } from '../../../src/protocol/messages.ts';
 import { Relay } from '../../../src/relay/relay.ts';
 import { hostOptions } from '../../host/host-options.ts';
 import { relayOptions } from '../../relay/relay-options.ts';
+import { encodeSafetensors } from '../../shared/safetensors-in-memory.ts';
 import { takePart } from './scripted-island.ts';
 
 /** A run file without weights, so the first island uploads the model. */

@@ -1,6 +1,5 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import {
@@ -13,6 +12,7 @@ import {
 } from '../../../src/outer/fragments/fragments.ts';
 import { manifestProblem, manifestSchema } from '../../../src/protocol/manifest.ts';
 import { exchangedTensors, type Origin } from '../../../src/run/prepare/external/exchanged-tensors.ts';
+import { encodeSafetensors } from '../../shared/safetensors-in-memory.ts';
 
 interface Stored {
   readonly type?: string;

@@ -30,7 +30,7 @@ class Request:
     data: Path | None = None
     site: Path | None = None
     state: Path | None = None
-    patience_s: float = 3600.0
+    reconnect_timeout_s: float = 3600.0
     evaluates: bool = True
     allows_unmasked: bool = False
     compile: bool | None = None
@@ -64,7 +64,7 @@ def run_island(request: Request) -> str:
         threads=request.threads or torch.get_num_threads(),
         device=device.type,
         host="process" if ranks.size == 1 else "cluster",
-        patience_s=request.patience_s,
+        reconnect_timeout_s=request.reconnect_timeout_s,
         step_timeout_s=RANK_TIMEOUT_S,
         site=request.site,
         quiet=request.quiet,

@@ -53,17 +53,17 @@ class CoordinatorConnection:
         self,
         routes: Sequence[Route],
         *,
-        patience_s: float,
+        reconnect_timeout_s: float,
         log: Callable[[str], None],
         bases: BaseCache | None = None,
     ) -> None:
         """`routes` lead to the same coordinator, in order of preference (see `routes_of`).
 
-        `patience_s` is how long to retry an unresponsive coordinator. `log` receives messages for the user.
-        `bases` keeps frozen base models between runs.
+        `reconnect_timeout_s` is how long to retry an unresponsive coordinator.
+        `log` receives messages for the user. `bases` keeps frozen base models between runs.
         """
         self._routes = tuple(routes)
-        self._reconnect_timeout_s = patience_s
+        self._reconnect_timeout_s = reconnect_timeout_s
         self._log = log
         self._clock = ListeningClock(_MAX_TICK_S, time.monotonic())
         self._search = self._new_search()

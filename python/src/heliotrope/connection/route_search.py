@@ -76,11 +76,11 @@ _MAX_NAMED: Final = 8
 
 class RouteSearch:
     def __init__(
-        self, routes: Sequence[Route], patience_s: float, now_s: float, random: Callable[[], float]
+        self, routes: Sequence[Route], reconnect_timeout_s: float, now_s: float, random: Callable[[], float]
     ) -> None:
         """`random` returns values in [0, 1) for jitter, so that islands do not all reconnect at once."""
         self._routes = routes
-        self._reconnect_timeout_s = patience_s
+        self._reconnect_timeout_s = reconnect_timeout_s
         self._random = random
         self._tried: dict[Route, ConnectionResult] = {}
         self._index = 0

@@ -42,7 +42,10 @@ async def run(pipe: _platform.Pipe, board: SharedCounters) -> None:
         link = read_link(options.link)
         identity = load_or_create_identity(key_file(options.state))
         connection = CoordinatorConnection(
-            routes_of(link), patience_s=options.patience_s, log=say, bases=BaseCache(options.state / "bases")
+            routes_of(link),
+            reconnect_timeout_s=options.reconnect_timeout_s,
+            log=say,
+            bases=BaseCache(options.state / "bases"),
         )
     except HelioError as error:
         return over("failed", error)

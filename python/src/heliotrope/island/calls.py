@@ -34,7 +34,7 @@ class Options:
     device: str
     # Kind of island: "process", or "cluster" for multiple ranks.
     host: str
-    patience_s: float
+    reconnect_timeout_s: float
     # Timeout for one step of the training loop.
     step_timeout_s: float
     # Site file with the owner's energy policy; None to train at all times.

@@ -7,9 +7,8 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from heliotrope.exchange import ExchangeState, FragmentExchange
+from heliotrope.exchange import ExchangeState
 from heliotrope.island import state as sm
-from heliotrope.island.background import Background
 from heliotrope.island.clocks import Outer
 from heliotrope.island.globals import GlobalArrays
 from heliotrope.island.owners import Owners, RemoteCall
@@ -24,15 +23,9 @@ class GlobalModel:
     """All methods need :meth:`begin`.
 
     :param new_array: allocates zeros that are shared with the trainer
-    :param background: deprecated and ignored, like `wake`
     """
 
-    def __init__(
-        self,
-        new_array: Callable[[int], Floats],
-        background: Background | None = None,
-        wake: Callable[[], None] | None = None,
-    ) -> None:
+    def __init__(self, new_array: Callable[[int], Floats]) -> None:
         self._new_array = new_array
         self._first = SliceOwner(0, new_array)
         self._owners: Owners | None = None
@@ -48,11 +41,6 @@ class GlobalModel:
     def owners(self) -> Owners:
         assert self._owners is not None
         return self._owners
-
-    @property
-    def exchange(self) -> FragmentExchange:
-        """Deprecated name of `owners.first.exchange`."""
-        return self.owners.first.exchange
 
     @property
     def arrays(self) -> GlobalArrays:

@@ -49,7 +49,8 @@ class PolicyProcess:
         """
         process = await asyncio.create_subprocess_exec(
             *find_program(f"Applying the site file {site}"),
-            "rules",
+            "policy",
+            "watch",
             str(site),
             stdin=PIPE,
             stdout=PIPE,

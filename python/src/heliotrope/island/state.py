@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from heliotrope._compat import inserted_parameter
 from heliotrope.island.clocks import Clock, Outer, RoundRanges
 from heliotrope.protocol.status import Status
 
@@ -74,7 +73,6 @@ class QueuedMessage:
 
 
 # In 0.2.0, `clocks` followed `rest`.
-@inserted_parameter("is_resuming", bool)
 @dataclass(frozen=True, slots=True)
 class IslandState:
     # lost: no connection. joining: receiving the run's state. joined: may respond and report.

@@ -21,7 +21,7 @@ from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
 from heliotrope.privacy.data_sets import UNNAMED, identify_data
-from heliotrope.torch.join_arguments import find_trained, reconnect_timeout_of, require_data
+from heliotrope.torch.join_arguments import find_trained, require_data
 from heliotrope.torch.kept_merges import Moment
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
@@ -46,7 +46,7 @@ def join(
     evaluate: Measure | None = None,
     site: str | Path | None = None,
     state: str | Path | None = None,
-    reconnect_timeout_s: float | None = None,
+    reconnect_timeout_s: float = 3600.0,
     step_timeout_s: float = 1800.0,
     local_statistics: bool = False,
     trainable_later: Sequence[str] = (),
@@ -58,7 +58,6 @@ def join(
     require_secure_aggregation: bool = False,
     allow_unmasked: bool = False,
     quiet: bool = False,
-    patience_s: float | None = None,
 ) -> Island:
     """Join a run from a PyTorch training loop. Use the result as a context manager.
 
@@ -90,10 +89,8 @@ def join(
     :param require_secure_aggregation: refuse a run without masks
     :param allow_unmasked: agree to a federation without masks or noise
     :param quiet: print only errors
-    :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
     """
-    timeout_s = reconnect_timeout_of(reconnect_timeout_s, patience_s)
     invitation = link or os.environ.get("HELIOTROPE_INVITATION")
     if not invitation:
         return Island(None)
@@ -124,7 +121,7 @@ def join(
         threads=torch.get_num_threads(),
         device=device,
         host="process" if ranks.size == 1 else "cluster",
-        patience_s=timeout_s,
+        reconnect_timeout_s=reconnect_timeout_s,
         step_timeout_s=step_timeout_s,
         site=None if site is None else Path(site),
         quiet=quiet,
@@ -251,16 +248,6 @@ class Island:
                 "Initialize the model with one seed on all ranks.",
             )
         return (0, 1) if self._user_loop is None else self._user_loop.shard
-
-    @property
-    def is_over(self) -> bool:
-        """Deprecated name of `should_stop`."""
-        return self.should_stop
-
-    @property
-    def place(self) -> int:
-        """Deprecated name of `global_step`."""
-        return self.global_step
 
     def tokens(self, count: int) -> None:
         """Report this step's tokens (or examples), instead of automatic counting."""

@@ -59,15 +59,3 @@ def require_data(data: str | Path | None, examples: int | None) -> None:
     # A misspelled path would start a new privacy budget.
     if data is not None and not Path(data).exists():
         raise HelioError("HELIO-1006", f"data names {data}, which does not exist.", "Correct the path.")
-
-
-def reconnect_timeout_of(standard: float | None, deprecated: float | None) -> float:
-    if standard is None:
-        return 3600.0 if deprecated is None else deprecated
-    if deprecated is not None:
-        raise HelioError(
-            "HELIO-1006",
-            "reconnect_timeout_s and patience_s are both given.",
-            "Remove patience_s, which is deprecated.",
-        )
-    return standard

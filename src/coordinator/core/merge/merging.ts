@@ -149,10 +149,7 @@ export function merge(tx: Transition, index: number, stage: Collecting): void {
     doneSteps === undefined
       ? nextDue(tx.settings, index, runStep)
       : endOfSharedRound(tx, doneSteps, sharedRoundSteps(tx.settings, tx.state, runStep));
-  const plan = (): number => (isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep);
-  let planned: number | undefined;
-  for (const feature of tx.features) planned ??= feature.planRound?.(tx, { contributions, runStep }, plan);
-  const nextStep = planned ?? plan();
+  const nextStep = isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep;
   applyMerge(tx, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));
 }
 

@@ -160,9 +160,6 @@ export function end(context: MarketContext, payment: Payment, how: PaymentEnd): 
   if (deployment !== undefined) refundEscrow(context, deployment, payment.id);
 }
 
-/** Withholds one payment. */
-export const objectTo = (context: MarketContext, payment: Payment, objection: Objection): void =>
-  withhold(context, payment.lease, [payment], objection);
 
 export function dispute(context: MarketContext, { payment: id, answer }: CommandOf<'dispute'>): string {
   const { market, nowS } = context;

@@ -9,14 +9,6 @@ import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
 
-/** Saves an external (PyTorch) model in its library's layout, with its unchanged tensors and companion files. */
-export function saveExternal(
-  folder: string,
-  run: PreparedRun & Partial<ExternalRun>,
-  parameters: ParameterArrays,
-): void {
-  writeNow(savingExternal(folder, run, parameters));
-}
 
 /** The steps of {@link saveExternal}. */
 export function* savingExternal(

@@ -1,5 +1,5 @@
-import { type Corpus, openFiles, openWhole, type Passages } from '../src/data/text/corpus.ts';
-import { filesOf } from '../src/data/text/corpus-files.ts';
+import { type Corpus, openFiles, openWhole, type Passages } from '../../src/data/text/corpus.ts';
+import { filesOf } from '../../src/data/text/corpus-files.ts';
 
 /**
  * Opens the files that match `patterns`; see {@link openFiles}.

@@ -7,9 +7,9 @@ import {
   type FlowsBuffer,
   type Home,
   type PvOrder,
-} from '../src/energy/home/balance.ts';
-import { checkStored } from '../src/energy/home/battery.ts';
-import { HelioError } from '../src/util/errors.ts';
+} from '../../src/energy/home/balance.ts';
+import { checkStored } from '../../src/energy/home/battery.ts';
+import { HelioError } from '../../src/util/errors.ts';
 
 /** PV and load time series with a common step length. */
 export interface HomeTraces {

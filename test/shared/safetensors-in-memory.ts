@@ -1,6 +1,6 @@
-import { readSafetensors } from '../src/ml/tensor/safetensors.ts';
-import { layOutSafetensors } from '../src/ml/tensor/safetensors-layout.ts';
-import { inMemory } from '../src/ml/tensor/tensor-source.ts';
+import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
+import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
+import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 
 /** An in-memory tensor. */
 export interface StoredTensor {

@@ -12,7 +12,7 @@ import { Pipe } from '../../src/simulate/network/pipe.ts';
 import type { TransferProgress } from '../../src/simulate/network/stream.ts';
 import { CoordinatorDriver } from '../../src/simulate/world/coordinator-driver.ts';
 import { IslandDriver } from '../../src/simulate/world/island-driver.ts';
-import type { Sent, Upstream } from '../../src/simulate/world/member.ts';
+import type { DeliveredMessage, Upstream } from '../../src/simulate/world/member.ts';
 import { TrialModel, type TrialModelOptions } from './trial-model.ts';
 
 export interface VirtualOptions extends TrialModelOptions {
@@ -80,7 +80,7 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
       learning: { learner: () => model.islands[index]!, measure: async () => ({ lossSum: 1, tokens: 1 }) },
       home: undefined,
     });
-    const take = (sent: Sent): void => {
+    const take = (sent: DeliveredMessage): void => {
       if (sent.kind === 'message') island.dispatch({ kind: 'told', message: sent.message });
       else if (sent.kind === 'merged') delay(1_000 * options.latencyS, () => island.take(sent));
       // After joining, full fragments are sent only for those evaluations.

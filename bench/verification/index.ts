@@ -13,7 +13,6 @@ import { Gradients } from './gradients.ts';
 import { honestPay } from './honest-pay.ts';
 import { hostCost, largeCheck } from './host-cost.ts';
 import { gpuOverhead, stepOverhead } from './overhead.ts';
-import { roundChecks } from './round-check/index.ts';
 import { cheatingGain, DECLARED, detection } from './strategies.ts';
 import { CALIBRATION, HONEST, LONG_ROW, TEST } from './studies.ts';
 import { CACHE } from './workbench.ts';
@@ -80,7 +79,6 @@ export async function verification(options: BenchOptions): Promise<boolean> {
     'step-overhead': () => cached('step', () => stepOverhead(python, short)),
     'host-cost': async () => hostCost(),
     'check-1.7b': () => cached('check-1.7b', () => largeCheck(python)),
-    'round-check': () => cached('round-check', () => roundChecks(short)),
   };
   const all = Object.entries(sections).map(([id, figures]) => ({ id, figures }));
   return runSections('verification', all, options);

@@ -46,7 +46,7 @@ export const verificationTitle = ({ reason }: Verification): string =>
 
 export function verificationText({ reason }: Verification): string {
   if (reason === null)
-    return 'Work is verified by recomputing a random sample. Machines with a version before 0.4.0 may train unverified.';
+    return 'Work is verified by recomputing a random sample.';
   const why = reason.replace(/\.?$/, '.');
   return reason.startsWith(CHECKS_NEED)
     ? `Work may go unverified: ${why} The end of the job and its payments still wait for the checks that can run.`

@@ -74,7 +74,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   'runs submit': SUBMISSION,
   'community serve': {
     [EVERYDAY]:
-      'host port providers free operator max-jobs grid-sources data-root require-step-checks no-require-step-checks',
+      'host port providers free operator max-jobs grid-sources data-root require-step-checks',
     'Network and TLS:': ADDRESS,
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',

@@ -65,9 +65,9 @@ export interface Upload {
   /** Null for a folder or an incomplete upload. */
   readonly bytes: number | null;
   readonly isComplete: boolean;
-  /** The size of the file, or of all files in the folder. Needs a server after 0.4.0. */
+  /** The size of the file, or of all files in the folder. */
   readonly totalBytes?: number;
-  /** The jobs that read it or have read it, newest first. Needs a server after 0.4.0. */
+  /** The jobs that read it or have read it, newest first. */
   readonly jobs?: readonly { readonly id: string; readonly name: string }[];
 }
 
@@ -84,7 +84,7 @@ export interface Client<Run = string | object> {
   /** Newest first. */
   readonly jobs: () => Promise<readonly HostedJob[]>;
   readonly job: (job: string) => Promise<HostedJob>;
-  /** The machines that were given the job's data. Needs a server after 0.4.0. */
+  /** The machines that were given the job's data. */
   readonly machines: (job: string) => Promise<JobMachines>;
   /** The job's events, oldest first. */
   readonly logs: (job: string, options?: LogOptions) => AsyncIterable<JobEvent>;

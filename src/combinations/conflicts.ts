@@ -484,7 +484,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   int8: [
     refuses('nf4', 'a base has one format', CHOOSE_ONE, IN_MODEL_SCHEMA),
     offWith('rl', 'learners check rollouts against the unrounded base', 'Use nf4.', IN_IGNORED_KEYS),
-    offWith('round-verification', 'the host cannot recompute rounded activations', NONE, IN_EMBEDDED_ENGINE),
     offWith('webgpu', 'WebGPU has no integer matrix products', NONE, IN_EMBEDDED_ENGINE),
   ],
   dropout: [
@@ -563,7 +562,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   'adaptive-overlap': [
     NOT_IN_PLAIN_ROUNDS,
     offWith('rl', 'in reinforcement learning, all islands must hold the same whole policy version', NONE),
-    offWith('round-verification', 'a verified island must start each round from exactly the merged parameters', NONE),
     offWith('relay', 'the host cannot measure the link of an island behind a relay', JOIN_DIRECTLY),
   ],
   'adaptive-rates': [NOT_IN_PLAIN_ROUNDS],
@@ -589,9 +587,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   'slow-downlinks': [
     offWith('secure-aggregation', '{key} needs the masks of all islands, so every round waits for the slowest', NONE),
     offWith(['sampling', 'asynchronous'], 'with {setting}, no merge waits for a download', NONE),
-  ],
-  'automatic-precision': [
-    offWith('round-verification', 'the host recomputes a verified round in float32', NONE, IN_PYTORCH_ENGINE),
   ],
   'batch-splitting': [
     offWith(
@@ -692,14 +687,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       "the host verifies this island's work by recomputation, but a Python island does not record what the host needs for that",
       'Join with `heliotrope join`, which can also train with PyTorch.',
     ),
-  ],
-
-  'round-verification': [
-    offWith(NEEDS_PYTORCH, "the run uses {setting}, which the host's embedded engine cannot recompute", NONE),
-    offWith('large-base', 'the base has more than 2 billion parameters', NONE),
-    offWith('streaming', 'the text is streamed', NONE),
-    offWith('low-precision', '{setting is}, whose rounding could hide skipped steps in a whole round', NONE),
-    offWith('overlap', '{setting is}, so a round does not start from exactly the merged parameters', NONE),
   ],
 
   market: [

@@ -238,12 +238,7 @@ const CIRCUMSTANCES = {
   streaming: { name: 'streamed data', when: 'Automatic for a large Hub data set without `maxGB`' },
   market: { name: 'rented islands', when: '`train --on market`, `market order`, or the market in the dashboard' },
   verification: { name: 'verification', when: 'Automatic for rented islands' },
-  'round-verification': {
-    name: 'verification of whole rounds',
-    when: 'Instead of sampled steps, for a rented island or host without the capability `step-checks`',
-  },
   'large-model': { name: 'large model', when: 'More than 150 million trained parameters' },
-  'large-base': { name: 'large base', when: 'A frozen base of more than 2 billion parameters' },
   'strategy-compression': {
     name: "the strategy's upload compression",
     when: 'An `outer.strategy` that compresses uploads, such as `sparseloco`',
@@ -253,7 +248,6 @@ const CIRCUMSTANCES = {
     when: 'Automatic for an island with a slow uplink, and `outer.fastLinkCodec` for a fast one',
   },
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },
-  'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },
   'spike-recovery': { name: 'rollback after a loss spike', when: 'Automatic if the validation loss stays high' },
   'batch-splitting': { name: 'batch splitting', when: 'Automatic if a batch does not fit in memory' },
   'result-download': { name: 'download of the result', when: 'Automatic for the sites of a run with private data' },

@@ -1,3 +1,4 @@
+import { splitsOtherwise } from './server/capabilities.ts';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getRequestListener } from '@hono/node-server';
@@ -29,9 +30,6 @@ import { Peers } from './server/peers.ts';
 import { Receipts } from './server/receipts.ts';
 import { ShardServer } from './server/shard-server.ts';
 import { SlicedExchange } from './server/sliced-exchange.ts';
-import { offerForSplitRule } from './server/split-readers.ts';
-import { offerForReader } from './server/table-readers.ts';
-import { offerForTextReader } from './server/text-readers.ts';
 import { UpdateReceiver } from './server/update-receiver.ts';
 import { createServerFeatures, type ServerFeatures } from './server-features.ts';
 
@@ -336,8 +334,10 @@ export class RunServer {
       logProgress: () => this.#machine.logProgress(options.nowMs()),
       startMergeTimer: () => this.#metrics.merges.startTimer(),
       dataFor: ({ name, key, capabilities }) => {
-        const offer = offerForReader(this.#shards.offerTo(name!, key), options, capabilities);
-        return offerForTextReader(offerForSplitRule(offer, options, capabilities), options, capabilities);
+        const offer = this.#shards.offerTo(name!, key);
+        if (offer.kind !== 'delivered' || !splitsOtherwise(options.preparation, capabilities)) return offer;
+        const { files: _, ...delivered } = offer;
+        return delivered;
       },
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.fail(error),

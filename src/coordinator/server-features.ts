@@ -8,8 +8,7 @@ import { rlFeature } from './features/rl/server.ts';
 import { type RestartableMachine, type RollbackControl, rollbackFeature } from './features/rollback/server.ts';
 import { secaggFeature } from './features/secagg/server.ts';
 import { slowLinksFeature } from './features/slow-links/server.ts';
-import { verificationFeature } from './features/verification/server.ts';
-import { stepChecksFeature } from './features/verification/server-steps.ts';
+import { stepChecksFeature } from './features/verification/server.ts';
 import type { FeatureContext } from './server/context.ts';
 import type { ServerFeature } from './server/feature.ts';
 
@@ -21,17 +20,10 @@ export interface ServerFeatures {
   readonly rollback: RollbackControl;
 }
 
-function noMachine(): never {
-  throw new Error('A rollback needs the state machine. Pass it to createServerFeatures as the second argument.');
-}
-
-/**
- * The table through which the server dispatches messages, uploads and effects. Register a new feature here.
- * @param machine needed only for `rollback`, which callers of 0.3.0 do not use
- */
+/** The table through which the server dispatches messages, uploads and effects. Register a new feature here. */
 export function createServerFeatures(
   context: FeatureContext,
-  machine: () => RestartableMachine = noMachine,
+  machine: () => RestartableMachine,
 ): ServerFeatures {
   const relay = relayFeature(context);
   const energy = energyFeature(context);
@@ -44,9 +36,8 @@ export function createServerFeatures(
     relay,
     slowLinksFeature(context),
     rollback,
-    // Sees every update only if it precedes `verificationFeature`, which returns a verdict.
+    // Sees every update only if it precedes `stepChecksFeature`, which returns a verdict.
     handOver,
-    verificationFeature(context),
     stepChecksFeature(context),
     energy,
     rlFeature(context),

@@ -23,7 +23,7 @@ export type Preparation =
       readonly endOfText?: string;
       /** The text reader version that the run started with. Default: 1. */
       readonly reader?: number;
-      /** The version for an island's own files. Default, and on islands up to 0.6.0: `reader`. */
+      /** The version for an island's own files, in runs of 0.7.0. Default: `reader`. */
       readonly ownReader?: number;
       /** Absent if rows are split by position: in streamed runs, and in runs that began before version 0.4.0. */
       readonly split?: SplitRule;

@@ -4,7 +4,6 @@ import { type DeviceSource, type NodeIslandOptions, runIsland } from '../island/
 import { MIN_SHARED_BYTES } from '../island/node/storage/base-file.ts';
 import { ENGINE_ERRORS } from '../island/node/suspension/engine-suspension.ts';
 import type { Ending } from '../island/runtime.ts';
-import { MAX_VERIFIED_BASE_PARAMETERS } from '../market/core/verification-rate.ts';
 import { checkPyTorchJob } from '../ml/pytorch/check-job.ts';
 import { type BaseQuantization, type EngineChoice, FALLBACK_NOTICE } from '../ml/pytorch/engine-choice.ts';
 import { pyTorchReason } from '../protocol/run-file/requirements.ts';
@@ -14,6 +13,8 @@ import { EMBEDDED_CPU, isEmbeddedCpu, type Selection } from './selection.ts';
 
 /** A smaller base reaches an island on the host's machine sooner than Python can check it. */
 const MIN_LOCALLY_CHECKED_PARAMETERS = 1e9;
+
+const MAX_EMBEDDED_PARAMETERS = 2e9;
 
 interface Options extends Omit<NodeIslandOptions, 'device' | 'engine' | 'review' | 'devices'> {
   /** Selects again, for a run that turns out to need PyTorch. */
@@ -37,13 +38,13 @@ function isWorthChecking({ job, role }: RunPreview, { data }: Options): boolean 
 }
 
 /**
- * Whether the original of a base can be dropped. That of a small one is kept for the embedded engine, and for a host that
- * verifies whole rounds, unless the run has a format that neither replaces.
+ * Whether the original of a base can be dropped. That of a small one is kept for the embedded engine, unless the run has
+ * a format that only PyTorch reads.
  */
 function needsNoOriginal(job: Job): boolean {
   const { frozen = 0 } = minParameterCounts(job) ?? {};
   if (job.model.published !== undefined) return false;
-  return job.model.quantization === 'nf4' ? 2 * frozen >= MIN_SHARED_BYTES : frozen > MAX_VERIFIED_BASE_PARAMETERS;
+  return job.model.quantization === 'nf4' ? 2 * frozen >= MIN_SHARED_BYTES : frozen > MAX_EMBEDDED_PARAMETERS;
 }
 
 /**

@@ -98,7 +98,7 @@ export class RunHost implements Runs {
       nowMs: () => performance.now(),
       say: (sentence) => options.emit(undefined, { kind: 'notice', sentence }),
     });
-    this.#verification = { verifiers: this.#verifiers, requiresStepChecks: options.community?.requiresStepChecks };
+    this.#verification = { verifiers: this.#verifiers };
     this.#workspace = new Workspace(options.runs, data, () => this.#rentalMarket(), this.#verification);
     this.#runs = new RunRegistry(
       {

@@ -188,16 +188,13 @@ export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, '
 /** Smaller bases gain little speed or memory from eight bits. */
 export const MIN_QUANTIZED_PARAMETERS = 1e8;
 
-/**
- * How the embedded engine holds a base of `frozen` parameters. WebGPU has no integer products, and the host can
- * recompute a verified round only if activations are not rounded.
- */
+/** How the embedded engine holds a base of `frozen` parameters. WebGPU has no integer products. */
 export function quantizationOf(
   { model }: Pick<Job, 'model'>,
   frozen: number,
-  island: { readonly device?: string; readonly checked?: boolean | undefined } = {},
+  island: { readonly device?: string } = {},
 ): Quantization {
-  if (frozen === 0 || island.device === 'webgpu' || island.checked === true) return 'none';
+  if (frozen === 0 || island.device === 'webgpu') return 'none';
   // Only PyTorch trains in four bits. Where the embedded engine samples from such a run, int8 is its smallest format.
   if (model.quantization === 'nf4') return 'int8';
   return model.quantization ?? (frozen >= MIN_QUANTIZED_PARAMETERS ? 'int8' : 'none');

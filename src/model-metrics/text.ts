@@ -51,7 +51,7 @@ export function scopeText({ task, examples, sites }: ModelMetrics): string {
   const where =
     reported === validated
       ? count(reported, 'site')
-      : `${integer(reported)} of ${count(validated, 'site')} (the others have too few examples or an older version)`;
+      : `${integer(reported)} of ${count(validated, 'site')} (the others have too few examples)`;
   return `${heldOut} at ${where}; ${task === 'regression' ? "R² is against each site's own mean" : 'AUC ranks examples within each site'}`;
 }
 

@@ -7,7 +7,6 @@ import { HASH_PATTERN, PIECE_BYTES, PieceHasher } from './hash.ts';
 import { SIGNATURE_PATTERN } from './identity.ts';
 import { sumSessionSchema } from './relay.ts';
 import { answerPartSchema } from './step-checks.ts';
-import { workSchema } from './work.ts';
 
 /**
  * Binary frames for bulk data. Layout: "HELI", a version byte, three zero bytes, the header length (uint32,
@@ -68,11 +67,7 @@ export const contentSchema = z.discriminatedUnion('kind', [
     codec,
     /** The island's signature of these fields and the payload hash (`updateText`). */
     signature: z.string().regex(SIGNATURE_PATTERN),
-    /** Present if the island's work is subject to verification (`welcome.checked`). */
-    work: workSchema.optional(),
   }),
-  /** Island → coordinator: the optimizer state requested by `show-moments`. */
-  z.object({ kind: z.literal('moments') }),
   statePartSchema,
   answerPartSchema,
   /** Island → coordinator: one reduced chunk of a merge. `missing` lists the indices of parts that did not arrive. */

@@ -336,9 +336,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     shard: z.object({ index: counter, count: z.int().min(1) }),
     /** The model fragments that the host now sends in full. The island keeps its own copy of the others. */
     fragments: z.array(fragment).max(1_000),
-    /** The island's work is spot-checked, so each update must describe its starting state (`work.ts`). */
-    checked: z.literal(true).optional(),
-    /** Instead of `checked`: the island commits to each step (`step-checks.ts`). */
+    /** The island commits to each step (`step-checks.ts`). */
     commits: z.literal(true).optional(),
     /** The run rolls back after a loss spike, so an island whose loss is not finite should leave and then rejoin. */
     rollsBack: z.literal(true).optional(),
@@ -384,8 +382,6 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     scheduleStride: z.number().positive().exactOptional(),
     rateFactor: z.number().positive().exactOptional(),
   }),
-  /** Verification: requests the optimizer state at the start of a round, by hash. The reply is a transfer. */
-  z.object({ kind: z.literal('show-moments'), hash }),
   /** Reply to a `fetch` of a payload that the coordinator does not have. */
   z.object({ kind: z.literal('missing'), hash }),
   /** To a relay: the token for the connections that it opens on behalf of its islands. */

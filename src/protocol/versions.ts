@@ -80,6 +80,27 @@ export const CAPABILITIES = [
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 
+/** The one answer to a peer of a release before 0.7.0. */
+export const outdatedPeerError = (peer: string): HelioError =>
+  new HelioError(
+    'HELIO-4006',
+    `The ${peer} has a version of Heliotrope before 0.7.0, which is no longer supported.`,
+    `Upgrade Heliotrope on the ${peer}. Its stored data and runs are kept.`,
+  );
+
+/** @param software of the island's `hello`, such as `heliotrope-python 0.6.0` @throws HelioError HELIO-4006 */
+export function requireCurrentIsland(software: string): void {
+  if (/^heliotrope(-python)? 0\.[1-6]\./.test(software)) throw outdatedPeerError('island');
+}
+
+/**
+ * A host sends no version. From 0.7.0 on, it agrees to the capability `prompt-fields`, which every island announces.
+ * @throws HelioError HELIO-4006
+ */
+export function requireCurrentHost(agreed: readonly string[]): void {
+  if (!agreed.includes('prompt-fields')) throw outdatedPeerError('host');
+}
+
 export interface Versions {
   readonly protocol: number;
   readonly oldest: number;

@@ -291,7 +291,7 @@ export class IslandPipe implements RegionMember {
     if (content.kind === 'regional') return this.#options.averages.take(this, content, payload);
     if (content.kind !== 'contribution' || !this.#coordinator.isOpen) return;
     this.#pulled.delete(content.fragment);
-    const { kind: _, work: __, form, ...update } = content;
+    const { kind: _, form, ...update } = content;
     let length: number;
     try {
       if (form === 'masked')

@@ -1,13 +1,10 @@
 import { orUndefined } from '../util/attempt.ts';
-import { createHmac, randomBytes } from 'node:crypto';
-import { existsSync, readFileSync, rmSync } from 'node:fs';
-import type { IncomingMessage } from 'node:http';
-import path from 'node:path';
-import { addressOfRequest } from '../net/request-address.ts';
+import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { isSameSecret } from '../util/constant-time.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readIdentifier } from '../util/json-file.ts';
-import { ADMIN_TOKEN_PATTERN, LOCAL_TOKEN_PREFIX, missingSecrets, secretFile } from './run-secrets.ts';
+import { ADMIN_TOKEN_PATTERN, missingSecrets, secretFile } from './run-secrets.ts';
 
 
 

@@ -4,7 +4,6 @@ import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { parseRunFile } from '../../src/config/run-file.ts';
 import { openNamedMeter } from '../../src/meters/index.ts';
-import { adam } from '../../src/outer/optimizers/adaptive.ts';
 import { nesterov } from '../../src/outer/optimizers/momentum.ts';
 import { freshFragment, keepsSecond, OUTER_OPTIMIZERS, outerStepAlong } from '../../src/outer/outer-optimizer.ts';
 import { addPluginRules } from '../../src/outer/plugin-rules.ts';

@@ -1,14 +1,11 @@
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Command } from 'commander';
-import { afterAll, afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { afterAll, afterEach, expect, it, vi } from 'vitest';
 import { completion } from '../../src/cli/commands/completion.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { MAIN } from '../e2e/command.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-aliases-'));
 afterAll(() => rmSync(folder, { recursive: true }));

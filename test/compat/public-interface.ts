@@ -22,7 +22,7 @@ export async function publicInterfaceOf(root: string): Promise<PublicInterface> 
       (await load('src/cli/program.ts')).buildProgram(() => {}),
       'heliotrope',
     ),
-    ...routes('coordinator', (await load('src/coordinator/api/http.ts')).httpSide(stub)),
+    ...routes('coordinator', (await load('src/coordinator/api/http.ts')).coordinatorApi(stub)),
     ...routes('host', (await load('src/host/api/api.ts')).hostApi(hostOptions).app),
     ['metrics', metricNames(root)],
     ['error codes', Object.keys((await load('src/util/errors.ts')).ERROR_CODES)],

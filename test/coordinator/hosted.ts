@@ -331,11 +331,6 @@ export class Puppet {
     await this.#channel.transfer({ content, payload, hash: await contentHash(payload) });
   }
 
-  /** Uploads an optimizer state. */
-  show(moments: Uint8Array<ArrayBuffer>): Promise<void> {
-    return this.transfer({ kind: 'moments' }, moments);
-  }
-
   /** Sends the shares for a masked update, and then the update. */
   async contributeMasked(payload: Uint8Array<ArrayBuffer>, shares: object): Promise<void> {
     const hash = await contentHash(payload);

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { adoptOptimizerState } from '../../src/island/features/hand-over/adopt-state.ts';
 import { packHandedState, unpackHandedState } from '../../src/island/features/hand-over/handed-state.ts';
-import { packOptimizerState } from '../../src/island/features/verification/optimizer-state.ts';
+import { packOptimizerState } from '../../src/island/features/hand-over/optimizer-state.ts';
 import type { TrainerState } from '../../src/ml/training/trainer.ts';
 
 const jobOf = (more: object) => resolveRunFile(JSON.stringify({ data: 'a.txt', islands: 1, ...more }), 'run.yaml', '.');

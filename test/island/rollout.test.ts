@@ -60,7 +60,7 @@ function joining(fragmentsSent: number[]): Incoming[] {
   return [
     { kind: 'connected' },
     told({ kind: 'challenge', protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL, nonce: 'a'.repeat(32), run: 'r' }),
-    told({ kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: [], run: 'r', leaseS: 10 }),
+    told({ kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: ['prompt-fields'], run: 'r', leaseS: 10 }),
     told({
       ...{ kind: 'welcome', run: 'r', role: 'rollout', manifest: { tensors }, hostKey: '', job },
       data: { kind: 'delivered', path: '/v1/data', token: 'a-token-of-this-island' },

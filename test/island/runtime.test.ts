@@ -39,7 +39,7 @@ const place = (version: number): Incoming =>
 const joining = (outer: string): Incoming[] => [
   { kind: 'connected' },
   told({ kind: 'challenge', protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL, nonce: 'a'.repeat(32), run: 'r' }),
-  told({ kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: [], run: 'r', leaseS: 10 }),
+  told({ kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: ['prompt-fields'], run: 'r', leaseS: 10 }),
   told({
     kind: 'welcome',
     run: 'r',

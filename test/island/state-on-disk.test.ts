@@ -102,7 +102,7 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
     };
     const versions = { protocol: PROTOCOL_VERSION, run: 'r' };
     tell({ kind: 'challenge', ...versions, oldest: OLDEST_PROTOCOL, nonce: 'a'.repeat(32) });
-    tell({ kind: 'admitted', ...versions, capabilities: [], leaseS: 10 });
+    tell({ kind: 'admitted', ...versions, capabilities: ['prompt-fields'], leaseS: 10 });
     tell({
       ...{ kind: 'welcome', run: 'r', job, manifest: manifestOf(fragments), hostKey: '', data: { kind: 'private' } },
       ...{ shard: { index: 0, count: 1 }, restore: null, beginnings: [], fragments: [0] },

@@ -16,7 +16,7 @@ import { inStoredPrecision, joinArrays, type LazyArrays, sourceOf } from '../../
 import { baseModelOf, jobModelOf } from '../../src/model-layout/layout.ts';
 import { modelSchema } from '../../src/protocol/run-file/model.ts';
 import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
-import { FIRST_MODEL_TYPES } from '../../src/util/first-model-types.ts';
+import { KNOWN_MODEL_TYPES } from '../../src/ml/models/known-model-types.ts';
 import { PYTHON } from '../pytorch/python.ts';
 
 /** The multimodal model around a text model. test/model-types/ has the library's other types. */
@@ -26,7 +26,7 @@ const WRAPPERS: ReadonlyMap<string, string> = new Map([
   ['mistral', 'mistral3'],
 ]);
 const CASES = [
-  ...FIRST_MODEL_TYPES.keys(),
+  ...KNOWN_MODEL_TYPES.keys(),
   ...[...WRAPPERS.keys()].map((name) => `${name}-wrapped`),
   ...['tied', 'gpt2', 'fp8-tensors', 'fp8-blocks', 'mxfp4'],
   ...[
@@ -77,7 +77,7 @@ describe.skipIf(PYTHON === undefined)('bases and exports, against transformers a
 
   beforeAll(async () => {
     root = mkdtempSync(path.join(tmpdir(), 'heliotrope-model-types-'));
-    await reference('make', JSON.stringify([...FIRST_MODEL_TYPES.keys()].map((name) => [name, WRAPPERS.get(name)])));
+    await reference('make', JSON.stringify([...KNOWN_MODEL_TYPES.keys()].map((name) => [name, WRAPPERS.get(name)])));
     expect(readdirSync(root).sort()).toEqual(CASES.toSorted());
     for (const name of CASES) notices.set(name, convert(path.join(root, name)));
     await reference('check');

@@ -10,18 +10,14 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs';
-import type { IncomingMessage } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { exportRun, importRun } from '../../src/cli/commands/archive.ts';
 import { runSecrets } from '../../src/cli/commands/run-secrets.ts';
 import { type HostRunOptions, hostRun } from '../../src/host/serve-one.ts';
-import { readServed } from '../../src/listener/addresses.ts';
-import { requestJson } from '../../src/net/http-client.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { RunOrigin } from '../../src/run/lifecycle/open-run.ts';
-import { isAdminToken } from '../../src/run-folder/admin-token.ts';
 import { runKeyOf, runPublicKeyOf } from '../../src/run-folder/run-key.ts';
 import { findSecrets, removeRunFolder, secretsInFolder } from '../../src/run-folder/run-secrets.ts';
 import { hostOptions } from '../host/host-options.ts';

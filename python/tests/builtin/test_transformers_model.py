@@ -26,7 +26,7 @@ from tests.soak import IS_SOAK, in_soak
 
 # Shared key-value layers, fused projections, experts, linear attention, convolutions and other tensor names.
 DISTINCT_TYPES = ["gemma4_text", "phi3", "gpt_oss", "qwen3_5_moe_text", "lfm2", "gpt_neox"]
-# With these, all of src/util/first-model-types.ts. test/model-types/ has the library's other types.
+# With these, all of src/ml/models/known-model-types.ts. test/model-types/ has the library's other types.
 SIMILAR_TYPES = [
     *("gemma", "gemma2", "gemma3_text", "gemma4_unified_text", "granite", "llama", "ministral3", "mistral"),
     *("olmo2", "olmo3", "qwen2", "qwen3", "qwen3_5_text", "qwen3_moe", "smollm3"),

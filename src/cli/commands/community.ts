@@ -20,7 +20,6 @@ interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'heartbeatTim
   readonly providers?: ProviderMode;
   readonly operator?: string;
   readonly maxJobs: number;
-  readonly requireStepChecks?: boolean;
   readonly gridSources?: string;
   readonly peerAddress?: readonly string[];
 }
@@ -41,11 +40,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .option('--free', 'charge nothing; jobs start in the order of fair shares')
     .option('--operator <text>', 'shown to visitors: who runs the server, and what a credit is worth')
     .option('--max-jobs <n>', 'jobs that this host runs at the same time; the others are queued', whole(1, 1_000), 8)
-    .option(
-      '--require-step-checks',
-      'refuse machines older than 0.4.0, whose work gets weaker checks or none (default)',
-    )
-    .option('--no-require-step-checks', 'admit those machines')
+    .option('--require-step-checks', 'refuse machines that cannot commit to their steps; always on')
     .option('--grid-sources <file>', 'services that supply grid emission rates to providers that have none')
     .option('--data-root <folder>', 'folder of models and data that every tenant may read; may be repeated', collect)
     .option('--store <url>', 'postgres://USER@HOST:PORT/DATABASE, shared by all hosts; default: SQLite')
@@ -103,7 +98,6 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
       providers,
       maxJobs,
       gridSources,
-      requiresStepChecks: options.requireStepChecks !== false,
     },
   );
 }

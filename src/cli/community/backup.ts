@@ -60,13 +60,6 @@ async function backUp(folder: string, options: Partial<ClusterStores>, context: 
 }
 
 async function snapshotOf(context: CommandContext): Promise<string> {
-  const { paths } = await ask<{ readonly paths: object }>(context, 'GET', '/v1/openapi.json');
-  if (!Object.hasOwn(paths, '/v1/operator/snapshots'))
-    throw new HelioError(
-      'HELIO-4006',
-      `The server in ${context.runs} is of an earlier version, which cannot be backed up while it runs.`,
-      'Stop it, and run this command again.',
-    );
   const { name } = await ask<TakenSnapshot>(context, 'POST', '/v1/operator/snapshots', {});
   return path.join(snapshotsFolder(context.runs), path.basename(name));
 }

@@ -288,10 +288,8 @@ export class JobCommands {
     };
     const job = await this.#client.job(named).catch(orMissing);
     if (!(job instanceof HelioError) && job.id === named) return job;
-    // A server of an earlier version has no route for sweeps.
-    const hasSweeps = (await this.#client.jobs()).some((each) => each.sweep !== undefined);
-    const sweep = hasSweeps ? await this.#client.sweep(named).catch(orMissing) : undefined;
-    if (sweep === undefined || sweep instanceof HelioError) {
+    const sweep = await this.#client.sweep(named).catch(orMissing);
+    if (sweep instanceof HelioError) {
       if (job instanceof HelioError) throw job;
       return job;
     }

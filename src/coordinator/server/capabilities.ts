@@ -1,22 +1,23 @@
 import { requirementsOf } from '../../protocol/run-file/requirements.ts';
 import { HelioError } from '../../util/errors.ts';
-import { bytes } from '../../util/format.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello } from './peer.ts';
 
-/** The download limit of islands without the capability `preview`. */
-const OLDER_MAX_BASE_BYTES = 2 ** 34;
+
+/** An island that lacks the run's split rule must not read the run's files itself, or it would train on validation rows. */
+export const splitsOtherwise = (preparation: string, capabilities: readonly string[]): boolean =>
+  !capabilities.includes('input-split') && preparation.includes('"split":"by-input"');
 
 /** @throws HelioError HELIO-4006 if the run uses a feature that the island would ignore or fail on */
 export function requireCapabilities(
-  { job, base }: Pick<ServerOptions, 'job' | 'base'>,
+  { job, preparation }: Pick<ServerOptions, 'job' | 'preparation'>,
   { capabilities, host }: Pick<Hello, 'capabilities' | 'host'>,
 ): void {
   const missing = requirementsOf(job)
     .filter(({ capability }) => !capabilities.includes(capability))
     .map(({ feature }) => feature);
-  if (base !== null && base.length > OLDER_MAX_BASE_BYTES && !capabilities.includes('preview'))
-    missing.push(`a base model of ${bytes(base.length)}`);
+  if (capabilities.includes('files') && splitsOtherwise(preparation, capabilities))
+    missing.push('a split that keeps copies of rows on one side');
   if (missing.length === 0) return;
   const island = host === 'tab' ? 'a browser tab' : "this island's version of Heliotrope";
   throw new HelioError(

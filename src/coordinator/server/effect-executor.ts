@@ -20,16 +20,14 @@ import type { RunState } from '../core/state.ts';
 import type { LoggedMerge } from '../store/merge-log.ts';
 import type { ReceiptBatch } from '../store/receipts.ts';
 import { type Merge, recordOf } from '../store/run-store.ts';
-import { preparationWithoutReader } from './encoding-readers.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
 import type { ServerOptions } from './options.ts';
 import { type Peer, waitingBytesOf } from './peer.ts';
-import { jobForIsland } from './range-support.ts';
 import type { Receipts } from './receipts.ts';
 import { servedBase } from './served-base.ts';
 import { handsOver, type SliceDownloads } from './slice-downloads.ts';
 import { WholeFragments } from './whole-fragments.ts';
-import { checkMethodOf } from './work-checks.ts';
+import { isVerified } from './work-checks.ts';
 
 /** A FIFO queue with amortized O(1) operations. In a large run, one event can produce a million effects. */
 export class Queue<T> {
@@ -332,7 +330,8 @@ export class EffectExecutor {
     let welcome: CoordinatorMessage & { readonly kind: 'welcome' } = {
       kind: 'welcome',
       run,
-      job: jobForIsland(job, known.follows),
+      // An island that follows no ranges reads its own shard.
+      job: known.follows === 'ranges' ? job : { ...job, outer: { ...job.outer, dataAssignment: undefined } },
       manifest: manifestOf(aggregation.fragments),
       hostKey,
       data: this.#context.dataFor(peer),
@@ -378,13 +377,12 @@ export class EffectExecutor {
 
   /** Announces the island's next round, before the fragment that it starts from. */
   #sendPlace(peer: Peer, state: RunState, fragment: number, island: string): Promise<void> | undefined {
-    const { settings, checks, aggregation } = this.#options;
+    const { settings, aggregation } = this.#options;
     const { link, relay, isLocal } = peer;
-    // A recomputed round must start from exactly the merged parameters. Behind a relay, the island's own link is unknown.
-    const isRecomputed = checkMethodOf(checks, peer, islandOf(state.islands, island)!.invitation) === 'rounds';
+    // Behind a relay, the island's own link is unknown.
     const byLink = () =>
       link === undefined || isLocal ? {} : overlapOf(settings, state, island, link, aggregation.fragments);
-    const overlap = relay !== undefined || isRecomputed ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
+    const overlap = relay !== undefined ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
     peer.channel.send({ kind: 'place', ...fragmentCursorOf(settings, state, fragment, island), ...overlap });
     return this.#onPlace(peer, state, fragment, island);
   }
@@ -394,8 +392,8 @@ export class EffectExecutor {
     if (peer === undefined) return;
     const { settings, checks, aggregation } = this.#options;
     const { link, relay, isLocal } = peer;
-    const isVerified = checkMethodOf(checks, peer, islandOf(decision.state.islands, island)!.invitation) !== 'none';
-    const blocks = link === undefined || isLocal || relay !== undefined || isVerified;
+    const mustCommit = isVerified(checks, peer.key, islandOf(decision.state.islands, island)!.invitation);
+    const blocks = link === undefined || isLocal || relay !== undefined || mustCommit;
     const overlap = blocks ? {} : uploadOverlapOf(settings, decision.state, island, link, aggregation.fragments);
     const message = firstFeatureResult(this.#context.features(), (feature) => feature.pull?.(pull, peer)) ?? pull;
     peer.channel.send({ ...message, ...overlap });
@@ -426,7 +424,6 @@ export class EffectExecutor {
   /** The preprocessing settings and frozen base weights that a new island with these capabilities needs. */
   #prepared(capabilities: readonly string[]): Promise<readonly Packed[]> {
     const { base, baseOffer } = servedBase(this.#options, capabilities);
-    const older = capabilities.includes('piecewise') ? undefined : preparationWithoutReader(this.#options);
     const pack = async (given: string | Payload): Promise<Packed> => {
       if (typeof given !== 'string') {
         const hash = (await baseOffer)?.hash ?? (await contentHash(given));
@@ -435,7 +432,7 @@ export class EffectExecutor {
       const payload = new TextEncoder().encode(given);
       return { content: { kind: 'preparation' }, payload, hash: await contentHash(payload) };
     };
-    const needed = [older ?? this.#options.preparation, ...(base === null ? [] : [base])];
+    const needed = [this.#options.preparation, ...(base === null ? [] : [base])];
     for (const each of needed) if (!this.#forJoining.has(each)) this.#forJoining.set(each, pack(each));
     return Promise.all(needed.map((each) => this.#forJoining.get(each)!));
   }

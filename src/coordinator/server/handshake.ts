@@ -5,7 +5,7 @@ import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import { offersResult } from '../../protocol/run-file/publish.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { explainedStatus } from '../../protocol/status.ts';
-import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import { requireCurrentIsland, agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import { masksScores, suspensionOf, usesTaken } from '../core/faults/index.ts';
@@ -15,18 +15,13 @@ import { islandOf } from '../core/membership/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
 import { hashOf } from '../store/blobs.ts';
 import { requireCapabilities } from './capabilities.ts';
-import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import { NewNames } from './new-names.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
-import { rangeSupportOf } from './range-support.ts';
 import { requireRunData } from './run-data.ts';
 import { BaseOffers } from './served-base.ts';
-import { requireSplitRule } from './split-readers.ts';
-import { requireTableReader } from './table-readers.ts';
-import { requireTextReader } from './text-readers.ts';
-import { checkMethodOf } from './work-checks.ts';
+import { isVerified } from './work-checks.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
@@ -88,6 +83,7 @@ export class Handshake {
         RETRY_AFTER_S,
       );
     peer.stage = 'checking';
+    requireCurrentIsland(hello.software);
     agreedVersion(OWN_VERSIONS, hello, 'island');
     this.#admission(peer, hello)
       .then((admitted) => {
@@ -147,8 +143,7 @@ export class Handshake {
     const { key, invitation, evaluates, masking, role } = peer;
     const known = islandOf(this.#context.state().islands, island);
     if (known === undefined) this.#newNames.add(peer.address, island);
-    const method = checkMethodOf(this.#options.checks, peer, known?.invitation ?? invitation?.id ?? null);
-    const follows = this.#options.settings.work && rangeSupportOf(peer.capabilities, method);
+    const follows = this.#options.settings.work && peer.capabilities.includes('ranges') ? 'ranges' : undefined;
     const joined = (held: readonly LocalFragmentState[]): void =>
       this.#context.take({
         kind: 'joined',
@@ -255,20 +250,16 @@ export class Handshake {
   #admit(peer: Peer, hello: Hello, invitation: Peer['invitation']): void {
     const { run, settings, version, data, job, checks } = this.#options;
     const invitationId = invitation?.id ?? islandOf(this.#context.state().islands, hello.island)?.invitation ?? null;
-    const isVerified = checkMethodOf(checks, hello, invitationId) !== 'none';
-    if (peer.relay !== undefined && isVerified)
+    const mustCommit = isVerified(checks, hello.key, invitationId);
+    if (peer.relay !== undefined && mustCommit)
       throw new HelioError(
         'HELIO-4013',
         `The work of ${hello.island} is verified by the host, which is not possible through a relay.`,
         'The island joins the run directly instead.',
       );
-    this.#context.inspect(peer, hello, isVerified);
+    this.#context.inspect(peer, hello, mustCommit);
     requireRunData(settings, hello);
     requireCapabilities(this.#options, hello);
-    requireTableReader(this.#options, hello);
-    requireEncoding(this.#options, hello);
-    requireSplitRule(this.#options, hello.capabilities);
-    requireTextReader(this.#options, hello.capabilities);
     const heartbeatTimeoutMs = heartbeatTimeoutOf(hello.host, settings.leaseMs);
     const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult(job));
     peer.stage = 'admitted';

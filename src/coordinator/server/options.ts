@@ -1,4 +1,3 @@
-import type { IncomingMessage } from 'node:http';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { JoinCodeServer } from '../../net/join-code-routes.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';

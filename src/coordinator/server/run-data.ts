@@ -3,8 +3,8 @@ import type { RunSettings } from '../core/state.ts';
 import type { Hello } from './peer.ts';
 
 /**
- * Whether an island trains on files of its own (`join --data`). From version 0.4.0 on, which added `content-split`, such
- * an island withholds the capability `hand-over`. Browsers and Python islands never read such files.
+ * Whether an island trains on files of its own (`join --data`). Such an island
+ * withholds the capability `hand-over`. Browsers and Python islands never read such files.
  */
 const hasLocalData = ({ capabilities, host, software }: Pick<Hello, 'capabilities' | 'host' | 'software'>): boolean =>
   host !== 'tab' &&

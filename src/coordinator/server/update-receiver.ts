@@ -1,6 +1,5 @@
 import type { Content, Transfer } from '../../protocol/frame.ts';
 import { isSignedBy, updateText } from '../../protocol/identity.ts';
-import { workText } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { UpdateNorm } from '../aggregation/aggregation.ts';
 import type { Event } from '../core/events.ts';
@@ -80,12 +79,7 @@ export class UpdateReceiver {
         throw unexpected(
           `An update arrived ${isSecure ? 'unmasked in a run with' : 'masked in a run without'} secure aggregation.`,
         );
-      const { work } = content;
-      const signed = await Promise.all([
-        isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature),
-        work === undefined || isSignedBy(peer.key, workText(hash, work), work.signature),
-      ]);
-      if (signed.includes(false)) throw notSigned();
+      if (!(await isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature))) throw notSigned();
       await this.#exclusively(peer, fragment, () => this.#store(peer, island, content, transfer));
     } finally {
       peer.begun.set(fragment, peer.begun.get(fragment)! - 1);

@@ -8,7 +8,7 @@ import { criticalIslandsOf, type FootprintMeter, openLeasesOf } from './footprin
 import { holdsOf, isDone, priceLimitOf } from './job-demand.ts';
 import { type JobRecord, sharingOf } from './job-record.ts';
 import type { LoadedBases } from './loaded-bases.ts';
-import { type JobPlacement, providersOf } from './placement.ts';
+import { type JobPlacement } from './placement.ts';
 import { requirementsOf, tokensLeftOf } from './queue.ts';
 import type { RunningLimits } from './running-limits.ts';
 import type { Candidate } from './waiting-reason.ts';
@@ -62,11 +62,6 @@ export function candidateOf(job: JobRecord, context: CandidateContext): Candidat
   // The round in progress counts too: it can be most of the first hour.
   const trainedTokens = (plan!.tokens * (job.progress.trainedStep ?? job.progress.step)) / Math.max(1, plan!.steps);
   const speedShare = trainedS < MEASURED_AFTER_S ? assumedShare : trainedTokens / promisedTokens;
-  // The offer of a version 0.3.0 provider lacks `emissions`, and its island would lose its round in a move.
-  const isOlder = (provider: string): boolean => {
-    const offer = market.offers.get(provider);
-    return offer !== undefined && offer.terms.emissions === undefined;
-  };
   const watts = fits.reduce((sum, { machine }) => sum + machine.watts, 0) / Math.max(1, fits.length);
   const { handsOver } = sharingOf(job);
   const minIslands = typeof plan!.placeable === 'object' ? plan!.placeable.minIslands : 1;
@@ -86,7 +81,7 @@ export function candidateOf(job: JobRecord, context: CandidateContext): Candidat
     // A learner keeps its machine, and so its state, while its rollout island is replaced.
     minIslands: placeable?.minIslands ?? (holds.length > 0 ? 1 : minIslands),
     maxIslands: isDone(job) ? holds.length : Math.min(MAX_ISLANDS, placeable?.maxIslands ?? plan!.order.islands),
-    mayMove: handsOver && !isDone(job) && (placeable === undefined || !providersOf(job).some(isOlder)),
+    mayMove: handsOver && !isDone(job),
     criticalIslands: criticalIslandsOf(job),
     maxMicroPerToken: priceLimitOf(market, job, fits),
     cached: bases.providersOf(job),

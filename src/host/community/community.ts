@@ -55,8 +55,6 @@ import { Tenants } from './tenants.ts';
 export interface CommunitySettings extends CommunityInfo {
   /** Jobs that one host runs at the same time. */
   readonly maxJobs: number;
-  /** Whether verified jobs refuse machines that cannot commit to their steps. */
-  readonly requiresStepChecks?: boolean | undefined;
   /** Sources of grid rates for providers that have none. */
   readonly gridSources?: readonly GridSource[] | undefined;
   /** Replaces the stored choice of which machines get jobs. */

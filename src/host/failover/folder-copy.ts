@@ -13,7 +13,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { ARCHIVED_FOLDERS, isArchivedFile } from '../../artifacts/archive/archive-file.ts';
 import { movePaths } from '../../config/job-paths.ts';
-import { readRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
 import { isCheckFile, REPLICA_MARK } from '../../run/verification/steps/check-files.ts';
 import { readHosting, writeHosting } from '../../run-folder/hosting-file.ts';

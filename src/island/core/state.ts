@@ -109,8 +109,6 @@ export type IslandEffect =
   | { readonly kind: 'unmask'; readonly message: CoordinatorMessage & { readonly kind: 'witness' | 'unmask' } }
   /** Reports which fragment versions the island already has. */
   | { readonly kind: 'resume'; readonly run: string | null; readonly holds: readonly HeldFragment[] }
-  /** Uploads the optimizer state at the start of a round, for verification. */
-  | { readonly kind: 'show-moments'; readonly hash: string }
   /** Stores and uploads the inputs of challenged steps, and frees the others. */
   | (CoordinatorMessage & { readonly kind: 'challenges' })
   /** Uploads the optimizer state, or awaits that of another island, for a hand-over. */

@@ -11,7 +11,6 @@ import type { Completion, RlBatch, RlPrompts, RlVerdicts, Role } from '../../pro
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { CommittedUpdate, StepCommitment } from '../../protocol/step-checks.ts';
-import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import type { RangePosition } from './assigned-work.ts';
 import type { FragmentClock } from './fragment-clock.ts';
@@ -79,10 +78,6 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
   skipTo(runStep: number): Promise<number>;
   /** Updates the data path and token after a reconnection. */
   renewData?(offer: DataOffer): Promise<void>;
-  /** For verification: a commitment to the current round's starting state and result. */
-  account?(): Promise<Work | null>;
-  /** The optimizer state at the start of one of the last two rounds, looked up by hash. */
-  moments?(hash: string): Promise<Uint8Array | StoredFloats | null>;
   /** The weights and gradient samples of a {@link RetainedStep}. This and `freeSteps` may be called during a step. */
   stepInputs?(handle: number): Promise<Float32Array<ArrayBuffer>>;
   freeSteps?(handles: readonly number[]): Promise<void>;
@@ -219,8 +214,6 @@ export interface Assignment {
   readonly threads: number;
   readonly device: Provider;
   readonly stateFolder: string;
-  /** Whether the host verifies this island's work by recomputing some rounds. */
-  readonly checked?: boolean;
   /** Whether the host verifies it by recomputing sampled steps instead. */
   readonly commits?: boolean;
   /** Set in a reinforcement learning run. The island then opens no data, because the host sends all work. */

@@ -186,7 +186,6 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const exchangesDirectly = options.listen !== undefined && options.data.kind !== 'own';
   let choice = options.engine;
   const { rules, devices } = options;
-  let isVerified = false;
   let started: IslandSession | undefined;
   const suspension =
     rules &&
@@ -195,8 +194,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       rules,
       suspend: () => engine.call('suspend', []),
       async resume() {
-        // The host's tolerance in verification depends on the device that the island joined with.
-        const best = isVerified ? undefined : devices.best();
+        const best = devices.best();
         choice = best?.engine ?? choice;
         if (best !== undefined) await engine.call('useEngine', [best.engine]);
         if (!(await engine.call<boolean>('resume', [best?.device]))) throw new StepInterrupted();
@@ -311,7 +309,6 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     onSilent: () => void engine.call('dropDataConnections', []).catch(() => {}),
     onWelcome(message) {
       options.onWelcome?.(message);
-      isVerified = message.checked === true;
       // The session reports an invalid message.
       minStoredBytes ??= orUndefined(() =>
         spillThreshold(readWelcome(message).welcome, options.routes, host.pyTorchDevice),
@@ -329,7 +326,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const session = new IslandSession(host, connection, trainer, exchange);
   started = session;
   const suspensionTimer = suspension && setInterval(() => void suspension.tick(), 1_000);
-  void devices?.improved.then(() => isVerified || suspension?.restart());
+  void devices?.improved.then(() => suspension?.restart());
   options.onSession?.(() => ({
     link: session.link,
     isTraining: session.isTraining,

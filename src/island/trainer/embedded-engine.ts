@@ -57,18 +57,18 @@ export async function createEmbeddedEngine(
   const specs = parametersOf(options.model);
   const trained = countParameters(trainable(specs));
   const frozen = countParameters(specs) - trained;
-  const { job, checked } = assignment;
-  const quantization = quantizationOf(job, frozen, { device: runtime.provider, checked });
+  const { job } = assignment;
+  const quantization = quantizationOf(job, frozen, { device: runtime.provider });
   if (quantization === 'int8')
     platform.say('holding the frozen base in int8, also for held-out losses; exports and `eval` use the original');
   else if (job.model.quantization === 'int8')
     platform.say(
-      `not quantizing the base: ${checked === true ? 'the host verifies this work' : 'WebGPU has no int8'}`,
+      'not quantizing the base: WebGPU has no int8',
       'base-not-quantized',
     );
   const memoryBytes = platform.memoryBytes?.(assignment) ?? Number.POSITIVE_INFINITY;
   // Dropout masks depend on the micro-batches, and the host recomputes verified work with the run's.
-  const maySplit = (checked !== true && options.recording === undefined) || (options.dropout ?? 0) === 0;
+  const maySplit = options.recording === undefined || (options.dropout ?? 0) === 0;
   const asked = { ...options, records: 'packing' in job.data && !job.data.packing };
   const fastest = quantization === 'int8' && maySplit ? withFewRows(asked) : asked;
   const freeBytes = freeActivationBytes(job, { trained, frozen }, quantization, memoryBytes);

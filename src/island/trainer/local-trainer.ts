@@ -14,9 +14,8 @@ import { areSameBatches, type Ranges, sliceRanges } from '../../protocol/ranges.
 import { assignsWork, sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
-import type { Work } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type Floats, hold, isStored, loadFloats, release, type StoredFloats, zerosLike } from '../../util/floats.ts';
+import { type Floats, hold, isStored, loadFloats, release } from '../../util/floats.ts';
 import type { RangePosition } from '../core/assigned-work.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
@@ -24,9 +23,7 @@ import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '..
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
 import { packHandedState } from '../features/hand-over/handed-state.ts';
-import { unpackOptimizerState } from '../features/verification/optimizer-state.ts';
 import { RetainedSteps } from '../features/verification/retained-steps.ts';
-import { WorkRecord } from '../features/verification/work-record.ts';
 import { tensorsOf } from './assigned-parameters.ts';
 import { openIntactCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
 import { ControlVariates } from './control-variates.ts';
@@ -35,10 +32,6 @@ import { Staging } from './staging.ts';
 
 export { type EngineRequest, type StartEngine, seedOf, type TrainerPlatform } from './prepare-work.ts';
 
-export interface RepeatedRound {
-  readonly own: Float32Array;
-  readonly tokens: number;
-}
 
 /** State of one simulated island while another uses the trainer. `variates` is absent before its first turn. */
 export interface SimulatedIslandState {
@@ -59,8 +52,6 @@ export class LocalTrainer implements IslandTrainer {
   #work: PreparedWork | undefined;
   /** Per fragment, the latest global parameters, which the engine reads for each evaluation. */
   readonly #globals: Floats[] = [];
-  /** Set if the run verifies work. Such runs have a single fragment. */
-  #record: WorkRecord | undefined;
   readonly #retained = new RetainedSteps(() => this.#work?.trainer.buffers);
   /** Set for SCAFFOLD, which also uses a single fragment. */
   #variates: ControlVariates | undefined;
@@ -80,7 +71,6 @@ export class LocalTrainer implements IslandTrainer {
   async prepare(assignment: Assignment, fragments: readonly Floats[]): Promise<void> {
     for (const [fragment, global] of fragments.entries()) hold(this.#globals, fragment, global);
     this.#work = await prepareWork(assignment, fragments, this.#platform);
-    this.#record = assignment.checked === true ? new WorkRecord(fragments[0]!) : undefined;
     const { job } = assignment;
     if (job.outer.strategy === 'scaffold') this.#newVariates = variatesFrom(loadFloats(fragments[0]!), job);
     this.#variates = this.#newVariates?.();
@@ -104,7 +94,6 @@ export class LocalTrainer implements IslandTrainer {
         trainer.moveTo(trainer.steps + 1);
         return { ...SKIPPED_STEP, epsilon: examples!.epsilon };
       }
-      await this.#record?.steps(trainer, dataLead);
       this.#place = trainer.steps + 1;
       trainer.setScheduleLead?.(scheduleLeadOf(assigned, 1), assigned?.rateFactor);
       running = trainer.step(...batches);
@@ -163,8 +152,8 @@ export class LocalTrainer implements IslandTrainer {
 
   async canStage(): Promise<boolean> {
     const { trainer, assignment } = this.#ready();
-    // Verification, SCAFFOLD and secure aggregation compute on the parameters here. Arrays on disk mean that RAM is short.
-    const needsParameters = (this.#record ?? this.#variates ?? assignment.job.outer.secureAggregation) !== undefined;
+    // SCAFFOLD and secure aggregation compute on the parameters here. Arrays on disk mean that RAM is short.
+    const needsParameters = (this.#variates ?? assignment.job.outer.secureAggregation) !== undefined;
     if (trainer.buffers === undefined || needsParameters || this.#globals.some(isStored)) return false;
     this.#staging ??= new Staging(trainer.buffers, assignment.fragments);
     return true;
@@ -229,7 +218,6 @@ export class LocalTrainer implements IslandTrainer {
     trainer.moveTo(place);
     // Parameters loaded only for evaluation do not start a new round.
     if (kept.kind === 'share' && kept.share === 1) return;
-    this.#record?.beginsFrom(parameters);
     this.#variates?.goOn(loadFloats(parameters), place);
     await this.#correct();
   }
@@ -241,21 +229,7 @@ export class LocalTrainer implements IslandTrainer {
     if (correction != null) await trainer.correct(unpack(assignment.fragments[0]!, correction));
   }
 
-  async account(): Promise<Work | null> {
-    if (this.#record === undefined) return null;
-    const own = zerosLike(this.#globals[0]!);
-    try {
-      await this.snapshotInto(0, own);
-      return await this.#record.account(own);
-    } finally {
-      release(own);
-    }
-  }
 
-  async moments(hash: string): Promise<Uint8Array | StoredFloats | null> {
-    await this.#work?.examples?.commit();
-    return this.#record?.moments(hash) ?? null;
-  }
 
   stepInputs(handle: number): Promise<Float32Array<ArrayBuffer>> {
     return this.#retained.inputsOf(handle);
@@ -279,26 +253,6 @@ export class LocalTrainer implements IslandTrainer {
     return adoptOptimizerState(trainer, assignment.job.inner, state, ifNewer);
   }
 
-  /**
-   * Recomputes a round for verification, from global parameters and the optimizer state that the island reported.
-   * @returns the resulting flat parameters and the number of tokens trained
-   * @throws HelioError HELIO-4004 if the optimizer state cannot result from training
-   */
-  async repeat(parameters: Float32Array, moments: Uint8Array, steps: number, dataLead = 0): Promise<RepeatedRound> {
-    const { trainer, assignment } = this.#ready();
-    const { job, fragments } = assignment;
-    const began = unpackOptimizerState(moments, (await trainer.save()).moments, job.inner);
-    await trainer.write(unpack(fragments[0]!, parameters));
-    await trainer.load({ ...began, parameters: new Map() });
-    let tokens = 0;
-    for (let done = 0; done < steps;) {
-      const result = await this.step(dataLead);
-      if (result === null) continue;
-      tokens += result.tokens;
-      done++;
-    }
-    return { own: await this.snapshot(0), tokens };
-  }
 
   /**
    * Switches to another island's state. Simulated islands take turns on one trainer.
@@ -384,7 +338,6 @@ export class LocalTrainer implements IslandTrainer {
       }
       // A verified round must start from the global parameters, so local progress is not restored.
       const unmoved =
-        this.#record === undefined &&
         assignment.commits !== true &&
         saved.clocks.length === versions.length &&
         saved.clocks.every((c, i) => c.version === versions[i]);

@@ -45,6 +45,8 @@ export interface EngineRequest {
   readonly options: Omit<TrainerOptions, 'runtime'>;
   /** All parameters of the model. Frozen ones are read lazily from `assignment.base`. */
   readonly parameters: ParameterArrays;
+  /** Forbids the engine to choose a lower precision than the run's. */
+  readonly exact?: boolean;
 }
 
 export type StartEngine = (request: EngineRequest) => Promise<TrainingEngine>;

@@ -1,7 +1,6 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { RlBatch, RlPrompts } from '../../protocol/rl.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
-import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import type { RangePosition } from '../core/assigned-work.ts';
@@ -87,12 +86,6 @@ export class RemoteTrainer implements IslandTrainer {
   }
   renewData(offer: DataOffer): Promise<void> {
     return this.#thread.call('renewData', [offer]);
-  }
-  account(): Promise<Work | null> {
-    return this.#thread.call('account', []);
-  }
-  moments(hash: string): Promise<Uint8Array | StoredFloats | null> {
-    return this.#thread.call('moments', [hash]);
   }
   stepInputs(handle: number): Promise<Float32Array<ArrayBuffer>> {
     return this.#thread.call('stepInputs', [handle]);

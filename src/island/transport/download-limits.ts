@@ -35,7 +35,6 @@ export function maxDownloadBytes({ kind, ...content }: Content, manifest: Manife
         : Math.max(...fragmentsIn(manifest).map(({ elements }) => BYTES_PER_ELEMENT * elements + OVERHEAD_BYTES));
     case 'contribution':
     case 'reduced':
-    case 'moments':
     case 'answer':
     case 'sum':
       return 0;

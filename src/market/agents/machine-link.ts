@@ -1,4 +1,4 @@
-/** A machine invitation is a market's address with a code in its fragment, which providers up to 0.4.0 ignore. */
+/** A machine invitation is a market's address with a code in its fragment. */
 
 export const machineInvitationLink = (marketUrl: string, code: string): string =>
   `${marketUrl}${marketUrl.includes('#') ? '&' : '/#'}machine=${code}`;

@@ -1,3 +1,4 @@
+import { outdatedPeerError } from '../../protocol/versions.ts';
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { isLoopback } from '../../net/address.ts';
@@ -42,7 +43,6 @@ export class MarketClient {
   #about: MarketSummary;
   #skewS = 0;
   readonly #warn: ((sentence: string) => void) | undefined;
-  #hasWarnedOfMemory = false;
 
   private constructor(identity: Identity, about: MarketSummary, address: Address, warn?: (sentence: string) => void) {
     this.#warn = warn;
@@ -62,6 +62,7 @@ export class MarketClient {
     const about = await requestJson<MarketSummary>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(
       nameTheMarket,
     );
+    if (about.features?.includes('verification') !== true) throw outdatedPeerError('market');
     return new MarketClient(identity, about, address, warn);
   }
 
@@ -123,7 +124,7 @@ export class MarketClient {
    * @throws HelioError if the market rejects it, or HELIO-4002 if the market is unreachable
    */
   async send(command: Command): Promise<string> {
-    if (command.kind === 'deploy') for (const { wants } of command.groups) this.#requireSupported(wants);
+    if (command.kind === 'deploy') for (const { wants } of command.groups) requireRestriction(wants.restrictTo, this.about.machineGroups);
     const nonce = randomBytes(16).toString('base64url');
     return this.#signed(async () =>
       this.#post(
@@ -204,12 +205,12 @@ export class MarketClient {
   }
 
   async plan(wants: OrderRequirements): Promise<MarketPlan> {
-    this.#requireSupported(wants);
+    requireRestriction(wants.restrictTo, this.about.machineGroups);
     return this.#ask({ method: 'POST', at: '/v1/market/plan', body: wants });
   }
 
   async quote(asked: QuoteRequest): Promise<QuoteView> {
-    this.#requireSupported(asked);
+    requireRestriction(asked.restrictTo, this.about.machineGroups);
     return this.#ask({ method: 'POST', at: '/v1/market/quote', body: asked });
   }
 
@@ -227,22 +228,6 @@ export class MarketClient {
     );
   }
 
-  /** An older market would ignore these requirements and rent out any machine. */
-  #requireSupported({ acceleratorModels, acceleratorCount, acceleratorMemory, restrictTo }: OrderRequirements): void {
-    requireRestriction(restrictTo, this.about.machineGroups);
-    if (acceleratorMemory !== undefined && !this.about.features?.includes('accelerator-memory')) {
-      if (!this.#hasWarnedOfMemory)
-        this.#warn?.("this market's version cannot match GPU memory, and ignores that condition");
-      this.#hasWarnedOfMemory = true;
-    }
-    if (acceleratorModels === undefined && acceleratorCount === undefined) return;
-    if (this.about.features?.includes('accelerator-lists')) return;
-    throw new HelioError(
-      'HELIO-7001',
-      "The order asks for several GPUs or GPU models, which this market's version cannot match.",
-      'Ask for one GPU of one model, or ask the operator to upgrade the market.',
-    );
-  }
 }
 
 function nameTheMarket(error: unknown): never {

@@ -25,5 +25,3 @@ export const chanceOfCheck = (reliability: number): number =>
 /** The verification probability after an island has passed `passed` checks in this run. */
 export const chanceAfter = (chance: number, passed: number): number => Math.max(MIN_CHANCE, chance / (1 + passed / 4));
 
-/** A verified island cannot quantize its base, and the host recomputes its rounds in float32 on the CPU. */
-export const MAX_VERIFIED_BASE_PARAMETERS = 2e9;

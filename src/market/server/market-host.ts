@@ -14,12 +14,11 @@ import { readRecord, type StoredJournalRecord } from '../core/ledger/journal.ts'
 import { imbalanceOf } from '../core/ledger/ledger.ts';
 import { type StatementLine, statementOf } from '../core/ledger/statement.ts';
 import { administer, type CommandRequest, type CommandResult, executeCommand, tick } from '../core/market.ts';
-import { admissionOf, hasRegistry, providerModeOf } from '../core/matching/trust.ts';
+import { hasRegistry, providerModeOf } from '../core/matching/trust.ts';
 import { MESSAGE_LIFETIME_S, type Message, readMessage, type VerifiedCommand } from '../core/message.ts';
 import { type Command, type CommandOf, islandText, OPERATOR_COMMANDS } from '../core/model/commands.ts';
 import type { GenuineReceipt, MarketChange } from '../core/model/state.ts';
 import { DEFAULT_MARKET_RULES, type Market, type MarketRules, newMarket, restore } from '../core/model/state.ts';
-import type { OfferTerms } from '../core/model/terms.ts';
 import { Watchers } from './long-polls.ts';
 import { MarketStore } from './market-store.ts';
 import type { MarketSummary, ParticipantView } from './schema.ts';
@@ -138,10 +137,7 @@ export class MarketHost {
     const genuine = command.kind === 'work' ? await genuineReceipts(market, by, command) : [];
     const isOfTenant = command.kind === 'work' && market.leases.get(command.lease)?.tenant === by;
     const receipts = genuine.filter((receipt) => isOfTenant || this.#options.isUndone?.(receipt) !== true);
-    const held = market.heldOffers.get(by)?.terms;
-    const done = await this.#execute({ command, id, by, receipts });
-    if (command.kind === 'offer' && command.showsAdmission !== true) explainHeldOffer(market, by, held);
-    return done;
+    return this.#execute({ command, id, by, receipts });
   }
 
   /** Applies a decision of the operator about machines, and resolves once it is durable. */
@@ -308,15 +304,6 @@ export class MarketHost {
   }
 }
 
-/**
- * Providers up to 0.4.0 show their owner only errors, and then repeat the command. So the first held offer of each
- * process, which is recognized by its measured speed, is answered with an error although it was stored.
- */
-function explainHeldOffer(market: Market, provider: string, before: OfferTerms | undefined): void {
-  const held = market.heldOffers.get(provider);
-  if (held !== undefined && held.terms.flopPerS !== before?.flopPerS)
-    throw new HelioError('HELIO-7002', admissionOf(market, provider)!.text, 'Keep the provider running.');
-}
 
 // Verification of the signatures inside commands, which the pure state machine takes as given.
 

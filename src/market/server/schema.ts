@@ -26,16 +26,12 @@ export const marketSummarySchema = z.object({
   key: z.string(),
   /** The fee on payments for work, in thousandths. */
   feePermille: count,
-  /**
-   * `hourly-cap`: supports `maxPerHourMicro` in prices. `accelerator-lists`: supports `acceleratorModels` and
-   * `acceleratorCount`. `accelerator-memory`: supports `acceleratorMemory`. `reachability`: has that route.
-   * `verification`: accepts `report-verification`. Absent in older markets.
-   */
+  /** What the market supports. Clients refuse a market without `verification` as outdated. */
   features: z.array(z.string()).optional(),
-  /** Which machines get orders, and the groups for `restrictTo`. Only a community server after 0.4.0 has them. */
+  /** Which machines get orders, and the groups for `restrictTo`. Only a community server has them. */
   providers: z.enum(PROVIDER_MODES).optional(),
   machineGroups: z.array(z.string()).optional(),
-  /** The market's clock, by which signatures expire. Absent in older markets. */
+  /** The market's clock, by which signatures expire. */
   nowS: seconds.optional(),
   offers: count,
   openOrders: count,
@@ -43,7 +39,7 @@ export const marketSummarySchema = z.object({
   islands: z.object({ offered: count, rented: count }),
   /** The last journal record's number and hash. A client can store them to detect later changes to the history. */
   head: z.object({ number: count, hash: z.string() }),
-  /** The fingerprint in the market's address, if its certificate is self-signed. Absent in older markets. */
+  /** The fingerprint in the market's address, if its certificate is self-signed. */
   fingerprint: z.string().nullable().optional(),
 });
 
@@ -55,9 +51,9 @@ export const offerLineSchema = z.object({
   offer: offerSchema,
   /** The estimated probability that the provider fulfills a lease. */
   reliability: z.number(),
-  /** Whether any lease of the provider has ended. If not, `reliability` is a prior. Absent in older markets. */
+  /** Whether any lease of the provider has ended. If not, `reliability` is a prior. */
   hasHistory: z.boolean().optional(),
-  /** The provider's recent leases. Absent in older markets. */
+  /** The provider's recent leases. */
   leases: z.object({ completed: count, ended: count }).optional(),
   freeIslands: count,
   tokensPerS: z.number().nullable(),
@@ -74,7 +70,7 @@ export const planSchema = z.object({
       provider: z.string(),
       name: z.string(),
       islands: count,
-      /** The islands that are not rented out. Absent in older markets. */
+      /** The islands that are not rented out. */
       freeIslands: count.optional(),
       tokensPerS: z.number(),
       perMTokensMicro: z.number(),
@@ -82,7 +78,7 @@ export const planSchema = z.object({
     }),
   ),
   excluded: z.array(z.object({ condition: z.enum(CONDITIONS), offers: count, alone: count })),
-  /** If no offer fits now: when the first is expected to. Absent in older markets. */
+  /** If no offer fits now: when the first is expected to. */
   opensAtS: seconds.optional(),
   sentences: z.array(z.string()),
 });
@@ -180,7 +176,7 @@ const order = z.object({
   /** The tenant's trust score, from 0 to 1. Overdrafts and lost disputes lower it. */
   trust: z.number(),
   bidsUntilS: seconds.nullable(),
-  /** How often the order has reopened for bids. Absent in older markets. */
+  /** How often the order has reopened for bids. */
   reopenings: count.optional(),
   standing: explainedStatusSchema,
 });
@@ -224,7 +220,7 @@ const lease = z.object({
   tokens: count,
   confirmedTokens: count,
   billedMicro: micro,
-  /** The part of `billedMicro` that is not paid yet, and what the tenant has objected to. Absent in older markets. */
+  /** The part of `billedMicro` that is not paid yet, and what the tenant has objected to. */
   pendingMicro: micro.optional(),
   withheldMicro: micro.optional(),
   /** As last reported by the tenant; absent before the first report. */

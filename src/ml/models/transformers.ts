@@ -1,5 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
-import { FIRST_MODEL_TYPES } from '../../util/first-model-types.ts';
+import { KNOWN_MODEL_TYPES } from './known-model-types.ts';
 import type { ParameterSpec, Role } from '../tensor/parameters.ts';
 import { type ConfigReader, objectReader, unusableModel } from './config-reader.ts';
 import { MAX_MODEL_HEADS, MAX_MODEL_LAYERS, MAX_MODEL_VOCABULARY, MAX_MODEL_WIDTH } from './decoder.ts';
@@ -27,7 +27,7 @@ export interface TransformersConfig extends LanguageSizes {
 
 export const modelTypeOf = ({ modelType }: TransformersConfig): ModelType => MODEL_TYPES.get(modelType)!;
 
-export const typeTitleOf = ({ modelType }: TransformersConfig): string => FIRST_MODEL_TYPES.get(modelType) ?? modelType;
+export const typeTitleOf = ({ modelType }: TransformersConfig): string => KNOWN_MODEL_TYPES.get(modelType) ?? modelType;
 
 export const embeddingOf = ({ embedding = 'model.embed_tokens.weight' }: ModelType): string => embedding;
 
@@ -65,7 +65,7 @@ export function readTransformersConfig(config: ConfigReader, tensors?: TensorSha
   const size = (standard: string, stored: number, max: number): number => {
     const key = own(standard);
     // Other types may count layers or widths in their own way. Islands compare every tensor with the config.
-    if (tensors !== undefined && !FIRST_MODEL_TYPES.has(text.modelType)) return stored;
+    if (tensors !== undefined && !KNOWN_MODEL_TYPES.has(text.modelType)) return stored;
     const stated = text.sizeOr(key, stored, max);
     if (tensors !== undefined && stated !== stored) throw text.wrong(key, `${stored}, as in the weights`);
     return stated;

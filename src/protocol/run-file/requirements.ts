@@ -2,7 +2,6 @@
  * The capabilities that a run requires of its islands. Islands ignore job keys that they do not know, so the host must
  * check.
  */
-import { FIRST_MODEL_TYPES } from '../../util/first-model-types.ts';
 import type { Capability } from '../versions.ts';
 import type { Job } from './run-file.ts';
 
@@ -69,13 +68,6 @@ export const REQUIREMENTS: readonly Requirement[] = [
     feature: 'a base model with rope_scaling.attn_factor',
     needsPyTorch: false,
     isUsedBy: ({ model }) => Object.hasOwn(Object(model.config?.rope_scaling), 'attn_factor'),
-  },
-  {
-    capability: 'any-model-type',
-    feature: 'a model type that islands of version 0.4.0 and earlier cannot build',
-    needsPyTorch: true,
-    isUsedBy: ({ model: { tensors, config } }) =>
-      tensors !== undefined && config !== undefined && !FIRST_MODEL_TYPES.has(String(config.model_type)),
   },
   {
     capability: 'router-loss',

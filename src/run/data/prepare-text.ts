@@ -7,7 +7,6 @@ import { ReadingReport } from '../../data/reading-report.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { SINGLE_PRECISION_READER } from '../../data/text/field-names.ts';
-import { newestReaderFor, readersFor } from '../../data/text/reader-version.ts';
 import { refuseZeroVerdicts } from '../../data/text/record-checks.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { readsSinglePrecision } from '../../data/text/unpack.ts';
@@ -146,18 +145,12 @@ export async function readText(
   const isLarge = isNew
     ? usual === 'stratified' && isLargeFineTune(job, corpus)
     : existing?.epoch?.paddedTokens !== undefined;
-  const { reader, ownReader }: Reading = !isNew
-    ? (existing ?? {})
-    : isLarge || hasSingles
-      ? { reader: hasSingles ? newest : newestReaderFor(tokenizer) }
-      : readersFor(corpus.files, field, options, tokenizer, streamedDatasetOf(asked) !== undefined);
+  const { reader, ownReader }: Reading = isNew ? { reader: newest } : (existing ?? {});
   const reopen = (split: SplitRule | undefined): Promise<Corpus> =>
     openJobCorpus(job, files, { ...options, version: reader ?? 1, split }, validation);
   announce('splitting');
-  // A conversation's content hash depends on the reader, and so do the records that are held out.
-  const hasOtherHashes = reader !== newest && tokenizer.chatTemplate !== undefined;
-  if (isNew && !isLarge && (job !== asked || hasOtherHashes)) corpus = await reopen(usual);
-  // Without copies, the older rule is as good, and islands of earlier releases know it.
+  if (isNew && !isLarge && job !== asked) corpus = await reopen(usual);
+  // Without copies, the stratified rule is as good.
   const rule =
     isNew && usual === 'stratified' && (isLarge || (heldOutShare(job) > 0 && needsGrouping(corpus)))
       ? 'grouped'

@@ -15,8 +15,7 @@ function privacySettingOf({ data, inner, outer }: Job): string | undefined {
 }
 
 /**
- * Writes the default of a private run into its job. It has no bins, because its sites read their own files, and
- * versions before 0.4.0 cannot apply any.
+ * Writes the default of a private run into its job. It has no bins, because its sites read their own files.
  *
  * @throws HelioError HELIO-1001 for quantile bins in a private run
  */

@@ -7,7 +7,6 @@ import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { offersResult } from '../../protocol/run-file/publish.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { OpenRlTask } from '../../rl/task.ts';
-import { removeLocalToken } from '../../run-folder/admin-token.ts';
 import type { Say } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import type { BestModel } from '../checkpoints/best-model.ts';
@@ -114,7 +113,7 @@ export async function runUntilEnded(
     const leaving = new AbortController();
     void left.then(() => leaving.abort());
     if (server.state.verification === 'running') leaving.abort();
-    await checks?.checks.finish(leaving.signal);
+    await checks?.checks.steps.finish(leaving.signal);
     isOver = !leaving.signal.aborted;
     if (server.state.phase === 'finished') parts.restorePoints.dropAll();
     await server.awaitFinalReports();

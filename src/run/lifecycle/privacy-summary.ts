@@ -56,6 +56,6 @@ function newNameNotes({ inner, outer, data, islands: expected }: Job, islands: r
   const trained = islands.filter((island) => (totalProgress(island)?.tokens ?? 0) > 0 || island.mayLackReports).length;
   if (!reliesOnLedgers || trained <= expected) return [];
   return [
-    `${trained} names trained, and the run expects ${expected}: a site that came back without its privacy ledger, or with a version before 0.4.0, may have spent more, which the host cannot see`,
+    `${trained} names trained, and the run expects ${expected}: a site that came back without its privacy ledger may have spent more, which the host cannot see`,
   ];
 }

@@ -39,7 +39,7 @@ import { faultText, type LiveRecord, type ServeLine } from '../../report/records
 import type { Summary } from '../../report/summary.ts';
 import { unusedWeightNotices } from '../../report/weighting-text.ts';
 import { openRlTask } from '../../rl/task.ts';
-import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
+import { adminTokenOf } from '../../run-folder/admin-token.ts';
 import { issuedIn, revokeUnrecorded, voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
@@ -104,8 +104,6 @@ export interface StartRunOptions {
   readonly onWritten?: (() => Promise<void>) | undefined;
   /** The host's trusted verifiers, which recompute checks in its place. */
   readonly verifiers?: Verifiers | undefined;
-  /** Refuses rented islands that cannot commit to steps, if the run can be verified. */
-  readonly requiresStepChecks?: boolean | undefined;
   /** Whether to advertise the run on the local network, if the host listens there. */
   readonly lan: boolean;
   readonly emit: (line: ServeLine) => void;
@@ -347,7 +345,6 @@ async function openServices(session: Session): Promise<Services> {
     data: shards,
     restorePoints,
     trusted,
-    requiresStepChecks: options.requiresStepChecks,
     fail: (error) => session.started.server?.fail(error),
   });
   return { checkpoints, bestModel, shards, restorePoints, hashing, checks, bases, writeLogs };
@@ -403,7 +400,7 @@ function startCoordinator(
       onNotice: (sentence) => options.emit({ kind: 'notice', sentence, isDetail: true }),
       codes: lan?.server,
       checks: checks?.checks,
-      finishChecks: checks && ((signal) => checks.checks.finish(signal)),
+      finishChecks: checks && ((signal) => checks.checks.steps.finish(signal)),
       rl,
       up: options.up,
       onJoinRequest: (request) => options.emit({ kind: 'join-request', ...request }),

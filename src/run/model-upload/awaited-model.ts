@@ -5,7 +5,7 @@ import { defaultInvitationLink } from '../../listener/addresses.ts';
 import type { HostPort } from '../../listener/port.ts';
 import { Refused } from '../../listener/refused.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../../protocol/refusal.ts';
-import { adminTokenOf, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
+import { adminTokenOf } from '../../run-folder/admin-token.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -3,8 +3,8 @@ import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { readRecord } from '../../util/json-file.ts';
-import { type Finding, findingSchema, type StepFindings } from './steps/finding.ts';
-import { type StepInputs, stepInputsSchema } from './steps/step-inputs.ts';
+import { type Finding, findingSchema } from './steps/finding.ts';
+import { stepInputsSchema } from './steps/step-inputs.ts';
 
 /** The run's verification results, in `checks.json`. */
 
@@ -38,49 +38,6 @@ export function findingsIn(folder: string): Findings {
 /** @throws HelioError if the file cannot be written */
 export const writeFindings = (folder: string, findings: Findings): void =>
   writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(findings, null, 2)}\n`);
-
-/** The checks of rounds and of steps each keep their own islands' findings, in one file. */
-export class SharedFindings {
-  readonly #folder: string;
-  rounds: Findings;
-  steps: StepFindings;
-  #stepInputs: StepInputs | undefined;
-
-  constructor(folder: string, findings: Findings) {
-    const islandsWith = (hasMethod: boolean): Findings['islands'] =>
-      Object.fromEntries(Object.entries(findings.islands).filter(([, finding]) => 'method' in finding === hasMethod));
-    this.#folder = folder;
-    this.#stepInputs = findings.stepInputs;
-    this.rounds = { ...findings, islands: islandsWith(false) };
-    this.steps = { islands: islandsWith(true), mergedTokens: 0, recomputedTokens: 0 };
-  }
-
-  keepRounds(findings: Findings): void {
-    this.rounds = findings;
-    this.#write();
-  }
-
-  keepSteps(findings: StepFindings): void {
-    this.steps = findings;
-    this.#write();
-  }
-
-  keepStepInputs(inputs: StepInputs): void {
-    this.#stepInputs = inputs;
-    this.#write();
-  }
-
-  #write(): void {
-    const { rounds, steps } = this;
-    writeFindings(this.#folder, {
-      basis: rounds.basis,
-      ...(this.#stepInputs && { stepInputs: this.#stepInputs }),
-      handedInTokens: rounds.handedInTokens + steps.mergedTokens,
-      repeatedTokens: rounds.repeatedTokens + steps.recomputedTokens,
-      islands: { ...rounds.islands, ...steps.islands },
-    });
-  }
-}
 
 /** Marks the islands that were verified by steps as unverified from now on, so that their payment is not held. */
 export function endStepChecks(folder: string, findings: Findings): void {

@@ -13,7 +13,7 @@ const RUN = 'world';
 
 export const simulatedHandshake = (leaseS: number): readonly InboundMessage[] => [
   { kind: 'challenge', protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL, nonce: RUN, run: RUN },
-  { kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: [], run: RUN, leaseS },
+  { kind: 'admitted', protocol: PROTOCOL_VERSION, capabilities: ['prompt-fields'], run: RUN, leaseS },
 ];
 
 /** @param layout all fragments of the model @param sent indexes of the fragments that follow the welcome */

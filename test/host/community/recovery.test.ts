@@ -62,7 +62,9 @@ it.runIf(IS_SOAK)(
   async () => {
     // Without an hourly cap, an island above its estimated speed uses up the budget at twice the usual rate.
     const { alice, provider, expectSettled } = await setUp({ flopPerS: 5e6 });
-    Object.assign(provider.client.about, { features: [] });
+    const send = provider.client.send.bind(provider.client);
+    provider.client.send = (command) =>
+      send(JSON.parse(JSON.stringify(command, (key, value) => (key === 'maxPerHourMicro' ? undefined : value))));
     const { id } = await alice.submit({ file: LONG_RUN, budget: '20' });
     const first = await alice.until(id);
     expect(first).toMatchObject({ state: 'stopped', status: { reason: 'budget' } });

@@ -40,7 +40,7 @@ export async function requireMasking(
     throw new HelioError(
       'HELIO-4006',
       'This run uses secure aggregation, which this island does not support.',
-      "Install the host's version of Heliotrope. Python islands mask their updates from version 0.4.0 on.",
+      "Install the host's version of Heliotrope.",
     );
   const text = maskingKeyText(run, island, masking.masking);
   if (isMaskingKey(masking.masking) && (await isSignedBy(key, text, masking.signature))) return;

@@ -76,7 +76,6 @@ function traitsOf({ host, software, capabilities, isVerified, isRelayed }: Joini
     ...where(isPython, 'python-island'),
     ...where(!isBrowser && !isPython && !capabilities.includes('gather'), 'no-peer-port'),
     ...where(isVerified, 'verification'),
-    ...where(isVerified && !capabilities.includes('step-checks'), 'round-verification'),
     ...where(isRelayed, 'relay'),
   ];
 }

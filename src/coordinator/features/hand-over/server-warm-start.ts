@@ -70,7 +70,7 @@ export function warmStartFeature(context: FeatureContext): ServerFeature {
         if (parameters > MAX_TRAINED_PARAMETERS)
           return notify(island, 'the run trains more than 150 million parameters');
         if (!canHandOver(peer))
-          return notify(island, 'it is a Python island, is behind a relay, or runs an earlier version');
+          return notify(island, 'it is a Python island or is behind a relay');
         cold.add(peer);
         refresh();
       },

@@ -297,7 +297,7 @@ class HandOvers {
   #obstacleOf(peer: Peer): string | undefined {
     if (this.#parameters > MAX_TRAINED_PARAMETERS) return 'the run trains more than 150 million parameters';
     if (peer.relay !== undefined) return 'it is behind a relay';
-    return canHandOver(peer) ? undefined : 'it is a Python island, has data of its own, or runs an earlier version';
+    return canHandOver(peer) ? undefined : 'it is a Python island or has data of its own';
   }
 
   #notify(sentence: string): void {

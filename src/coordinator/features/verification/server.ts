@@ -1,125 +1,69 @@
-import { maxInnerSteps } from '../../../outer/settings.ts';
-import type { Transfer } from '../../../protocol/frame.ts';
+import { ANSWER_PART_BYTES } from '../../../protocol/step-checks.ts';
+import { HelioError } from '../../../util/errors.ts';
 import { islandOf } from '../../core/membership/roster.ts';
-import { shardOf } from '../../core/membership/shards.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
-import { checkMethodOf, type OptimizerStateAnswer } from '../../server/work-checks.ts';
+import { isVerified } from '../../server/work-checks.ts';
 
-/** Maximum size of a verified round, as a multiple of the inner steps. Matches the maximum speedup in `claims.ts`. */
-export const MAX_VERIFIED_ROUNDS = 64;
-
-/** Passes a sample of untrusted islands' updates to the host's `WorkChecks`, which recomputes them. */
-export function verificationFeature({ options, state, take }: FeatureContext): ServerFeature {
-  const { checks, aggregation, job, settings } = options;
-  const requests = new OptimizerStateRequests(aggregation.fragments.reduce((sum, { elements }) => sum + elements, 0));
+/** Connects the host's `StepChecks` to the commitments, answers, updates and merges of rented islands. */
+export function stepChecksFeature({ options, state, take, peer: peerOf, receipts }: FeatureContext): ServerFeature {
+  const { checks, aggregation, job, settings, store } = options;
+  const steps = checks?.steps;
+  if (steps === undefined) return {};
+  const commits = ({ key }: Peer, island: string): boolean =>
+    isVerified(checks, key, islandOf(state().islands, island)?.invitation ?? null);
+  steps.attach({
+    send: (island, message) => peerOf(island)?.channel.send(message),
+    // A ban may follow from a step of the state machine, which must end first.
+    ban: (island, reason) => Promise.resolve().then(() => take({ kind: 'offended', island, reason, bans: true })),
+    sample: (indices) => aggregation.sample(0, indices),
+    async mergedTokens() {
+      const tokens = new Map<string, number>();
+      await receipts.settled();
+      for await (const page of store.allReceipts())
+        for (const { receipt } of page) tokens.set(receipt.key, (tokens.get(receipt.key) ?? 0) + receipt.tokens);
+      return tokens;
+    },
+  });
   return {
+    inspectHello(_, { capabilities }, mustCommit) {
+      if (!mustCommit || capabilities.includes('step-checks')) return;
+      throw new HelioError(
+        'HELIO-4006',
+        'This host checks the steps of rented islands, and this island cannot commit to them.',
+        'Start it again with `heliotrope join`.',
+      );
+    },
+    messages: {
+      commitments: (_, island, message) => steps.onCommitments(island, message),
+      unanswerable: (_, island, { id }) => steps.onUnanswerable(island, id),
+    },
     uploads: {
-      moments: {
-        maxBytes: () => requests.mostBytes,
-        accepts: (peer) => requests.begins(peer),
-        receive: (_peer, island, _header, transfer) => requests.take(island, transfer),
+      answer: {
+        maxBytes: () => ANSWER_PART_BYTES,
+        accepts: (peer, part) => steps.acceptsAnswer(peer.name ?? '', part),
+        receive: (_, island, part, { payload }) => steps.onAnswerPart(island, part, payload),
       },
     },
-    welcome: (message, peer, { invitation }) =>
-      checkMethodOf(checks, peer, invitation) === 'rounds' ? { ...message, checked: true } : message,
-    inspectUpdate(peer, island, { fragment, version, round, steps, tokens, form, codec, work }, { payload, hash }) {
+    welcome(message, peer, { name: island, invitation, shard }) {
+      if (!isVerified(checks, peer.key, invitation)) return message;
+      steps.onJoined({ island, key: peer.key, invitation: invitation!, shard: shard % job.islands });
+      return { ...message, commits: true };
+    },
+    onPlace: (peer, island, place) => (commits(peer, island) ? steps.onPlace(island, place) : undefined),
+    inspectUpdate(peer, island, { version, steps: count, tokens, form, codec }, { payload, hash }) {
       // A newly joined island is asked for an update with the others, but has no steps to verify.
-      if (checks === undefined || steps === 0) return undefined;
-      const known = islandOf(state().islands, island)!;
-      const { invitation } = known;
-      if (!checks.isChecked(invitation) || checkMethodOf(checks, peer, invitation) !== 'rounds') return undefined;
-      // Earlier versions take the same steps on the same data, as resuming their runs requires, so they are verified too.
-      if (work === undefined)
-        return 'its work is verified by recomputation, which requires a full island that commits to each round';
-      // Reject an update in another codec: coarser quantization could hide work that was not done.
+      if (count === 0 || form === 'masked' || !commits(peer, island)) return undefined;
       if (codec !== settings.outer.upCodec)
         return `its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`;
-      const maxSteps =
-        MAX_VERIFIED_ROUNDS * Math.max(maxInnerSteps(settings.outer), state().fragments[fragment]!.maxSteps ?? 0);
-      if (steps > maxSteps)
-        return `its work is verified, which allows at most ${maxSteps} steps per round, not ${steps}`;
-      if (!checks.picks({ key: peer.key, tokens }, invitation) || form === 'masked') return undefined;
-      // The original buffer is transferred to the aggregation thread.
-      const update = { form, codec, payload: payload.slice() };
-      return () =>
-        checks.check({
-          island,
-          key: peer.key,
-          device: peer.machine?.device,
-          shard: shardOf(known, job.islands),
-          readsFixedShard: known.follows === undefined,
-          // The merge is still pending, so the current global parameters are those from which the island trained.
-          parameters: aggregation.whole(fragment),
-          version,
-          runStep: state().fragments[fragment]!.runStep,
-          round,
-          steps,
-          tokens,
-          update,
-          hash,
-          work,
-          moments: () => requests.ask(peer, island, work.moments),
-          refute: (reason) => take({ kind: 'offended', island, reason, bans: true }),
-        });
+      return steps.inspect(island, { version, steps: count, tokens, hash }, { form, codec, payload });
     },
-    onIslandLeft: (island) => requests.forget(island),
+    onRecord(record) {
+      if (record.kind !== 'merge') return;
+      const paid = record.contributions.filter(({ weight }) => weight > 0);
+      steps.onMerged(paid.map((each) => ({ ...each, key: islandOf(state().islands, each.island)?.key ?? '' })));
+    },
+    onIslandLeft: (island) => steps.onLeft(island),
   };
-}
-
-/** Timeout for the optimizer state, which queues behind other uploads: a fixed time plus transfer at this bandwidth. */
-const ANSWER_TIMEOUT_MS = 120_000;
-const BITS_PER_S = 4e6;
-/** Size limit of the optimizer state: two float32 moments per parameter, plus metadata. */
-const BYTES_PER_ELEMENT = 8;
-const METADATA_BYTES = 4_096;
-
-/** Pending requests for islands' optimizer state. Unrequested uploads are ignored. */
-export class OptimizerStateRequests {
-  readonly #maxBytes: number;
-  /** Requests for optimizer state, by island and hash: on a slow link, several can be pending. */
-  readonly #asked = new Map<string, Map<string, (shown: OptimizerStateAnswer) => void>>();
-
-  /** @param elements the number of trained parameters */
-  constructor(elements: number) {
-    this.#maxBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
-  }
-
-  ask(peer: Peer, island: string, hash: string): Promise<OptimizerStateAnswer> {
-    if (peer.socket.readyState !== peer.socket.OPEN) return Promise.resolve('cut-off');
-    const { promise, resolve } = Promise.withResolvers<OptimizerStateAnswer>();
-    const asked = this.#asked.get(island) ?? new Map<string, (shown: OptimizerStateAnswer) => void>();
-    this.#asked.set(island, asked);
-    const maxMs = ANSWER_TIMEOUT_MS + (8_000 * this.#maxBytes) / BITS_PER_S;
-    const timer = setTimeout(() => answer('not-shown'), maxMs).unref();
-    const answer = (shown: OptimizerStateAnswer): void => {
-      clearTimeout(timer);
-      asked.delete(hash);
-      resolve(shown);
-    };
-    asked.get(hash)?.('not-shown');
-    asked.set(hash, answer);
-    peer.channel.send({ kind: 'show-moments', hash });
-    return promise;
-  }
-
-  /** Whether the peer was asked for its optimizer state, so that its upload may be buffered. */
-  begins({ name }: Peer): boolean {
-    return name !== undefined && (this.#asked.get(name)?.size ?? 0) > 0;
-  }
-
-  get mostBytes(): number {
-    return this.#maxBytes;
-  }
-
-  take(island: string, { hash, payload }: Transfer): void {
-    this.#asked.get(island)?.get(hash)?.(payload);
-  }
-
-  /** Fails the pending requests of a disconnected island. */
-  forget(island: string): void {
-    for (const answer of [...(this.#asked.get(island)?.values() ?? [])]) answer('cut-off');
-    this.#asked.delete(island);
-  }
 }

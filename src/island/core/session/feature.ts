@@ -1,7 +1,6 @@
 import type { Content, EncodedFragment, MaskedFragment, Transfer } from '../../../protocol/frame.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
 import type { ScoreSum } from '../../../protocol/secure-sum.ts';
-import type { Work } from '../../../protocol/work.ts';
 import type { Floats } from '../../../util/floats.ts';
 import type { IslandEffect, Welcome } from '../state.ts';
 import type { IslandStep } from '../trainer-interface.ts';
@@ -17,8 +16,6 @@ export interface SessionHooks {
   /** The effects that only this feature performs. */
   readonly effects?: Handlers<IslandEffect, [], void | Promise<void>>;
   helloFields?(hello: IslandEffect & { readonly kind: 'hello' }): Promise<Partial<IslandMessage & { kind: 'hello' }>>;
-  /** @param capabilities those that both sides have named */
-  onAdmitted?(capabilities: readonly string[]): void;
   onWelcome?(welcome: Welcome): void;
   /** Called once, before the data and model are loaded. */
   onPrepare?(welcome: Welcome): void;
@@ -60,7 +57,5 @@ export interface StepSource {
 export interface UploadPlan {
   /** Replaces the normal encoding of the update. */
   readonly encoded?: Promise<EncodedFragment | MaskedFragment>;
-  /** For work verification: a commitment to the round's state, which is signed and sent with the update. */
-  readonly work?: Work | null;
   beforeUpload?(hash: string): void;
 }

@@ -145,7 +145,7 @@ export class FragmentSync {
   async #prepareWhole(effect: Contribute, { session }: UpdateId): Promise<PreparedUpload> {
     const { run } = this.#context.state.work!;
     const plan = await this.#encode(effect);
-    const signed = this.#outbox.sign(run, effect.content, plan.encoded, { session, work: plan.work ?? null });
+    const signed = this.#outbox.sign(run, effect.content, plan.encoded, session);
     const send = async (): Promise<void> => {
       const outgoing = await signed;
       plan.beforeUpload?.(outgoing.hash);

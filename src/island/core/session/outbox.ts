@@ -2,7 +2,6 @@ import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../
 import { contentHash } from '../../../protocol/hash.ts';
 import { base64url, type Identity, updateText } from '../../../protocol/identity.ts';
 import { sliceHash, slicesHash, type UploadBegin } from '../../../protocol/slices.ts';
-import { type Work, workText } from '../../../protocol/work.ts';
 import type { SlicedUpdate } from '../platform.ts';
 import type { Welcome } from '../state.ts';
 
@@ -115,12 +114,12 @@ export class Outbox {
     return update;
   }
 
-  /** Signs an update, binding it to this run. `work` is the round's commitment, if the run verifies work. */
+  /** Signs an update, binding it to this run. */
   sign(
     run: string,
-    content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,
+    content: Omit<Contribution, 'form' | 'codec' | 'signature'>,
     encoded: Promise<EncodedFragment | MaskedFragment>,
-    { session, work = null }: { readonly session?: string | undefined; readonly work?: Work | null } = {},
+    session?: string,
   ): Promise<Outgoing> {
     delete this.#sliced[content.fragment];
     const signed = this.#signing.then(async () => {
@@ -128,9 +127,7 @@ export class Outbox {
       const update = { ...content, form, codec };
       const hash = await contentHash(payload);
       const signature = await this.#identity.sign(updateText(run, update, hash));
-      const commitment =
-        work === null ? {} : { work: { ...work, signature: await this.#identity.sign(workText(hash, work)) } };
-      const outgoing: Outgoing = { content: { ...update, signature, ...commitment }, payload, hash, session };
+      const outgoing: Outgoing = { content: { ...update, signature }, payload, hash, session };
       const before = this.#outgoing[content.fragment];
       if (before?.hash !== hash && before?.content.round === content.round) this.#replaced[content.fragment] = before;
       this.#outgoing[content.fragment] = outgoing;

@@ -1,3 +1,4 @@
+import { requireCurrentHost } from '../../../protocol/versions.ts';
 import { dataArePrivate } from '../../../data-loading/data-access.ts';
 import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { countFragments } from '../../../outer/shared-momentum.ts';
@@ -45,7 +46,7 @@ export class SessionStartup {
   /** Starts to check that this island can build and fit the model, if the host describes it. */
   admitted({ preview, capabilities }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
     const { platform, state } = this.#context;
-    for (const feature of this.#features) feature.onAdmitted?.(capabilities);
+    requireCurrentHost(capabilities);
     if (preview === undefined || state.prepared || this.#review !== undefined) return;
     const { job } = readJob(preview.job);
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { job: job as unknown as Terms['job'] });
@@ -110,7 +111,7 @@ export class SessionStartup {
 
   /** @returns the global parameters that training starts from */
   async prepare(welcome: Welcome): Promise<readonly Floats[]> {
-    const { run, job, manifest, data: offer, shard, checked, commits } = welcome;
+    const { run, job, manifest, data: offer, shard, commits } = welcome;
     const { platform, trainer, exchange, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
     platform.privacy?.admit(run, job);
@@ -134,7 +135,6 @@ export class SessionStartup {
         threads: platform.threads,
         device: platform.engine.device,
         stateFolder: platform.stateFolder(run),
-        checked: checked === true,
         commits: commits === true,
         role: welcome.role,
       },

@@ -86,9 +86,9 @@ export class ButterflyExchange implements DirectExchange {
     elements: number,
     islands: number,
   ): Promise<Offer | undefined> {
-    const { fragment, version, round, steps, tokens, form, codec, work } = content as Contribution;
+    const { fragment, version, round, steps, tokens, form, codec } = content as Contribution;
     const parts = codecParts(codec);
-    if (this.#server === undefined || form !== 'update' || parts.kind !== 'numbers' || work !== undefined)
+    if (this.#server === undefined || form !== 'update' || parts.kind !== 'numbers')
       return undefined;
     const whole = payload.subarray(0, payload.length);
     const cut = cutIntoChunks(parts.numbers, elements, whole, chunkCount(elements, islands));

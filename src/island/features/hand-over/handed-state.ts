@@ -6,7 +6,7 @@ import { sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
 import { handedValueBytes } from '../../../protocol/hand-over.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { packOptimizerState, unpackOptimizerState } from '../verification/optimizer-state.ts';
+import { packOptimizerState, unpackOptimizerState } from './optimizer-state.ts';
 
 /** Four float64 counters. */
 const HEAD_BYTES = 32;

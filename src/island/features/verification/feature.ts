@@ -5,7 +5,6 @@ import type { IslandPlatform } from '../../core/platform.ts';
 
 import type { IslandFeature } from '../../core/session/feature.ts';
 import { CommitmentLog } from './commitment-log.ts';
-import { releasedHostHooks } from './released-hosts.ts';
 
 /** Verification of sampled steps, if the host asks for it in its first welcome. */
 export const stepChecksFeature: IslandFeature = {
@@ -29,36 +28,11 @@ export const stepChecksFeature: IslandFeature = {
   },
 };
 
-/**
- * Verification of rounds, by hosts without `step-checks`. The island commits to each round, reveals its optimizer state when the host recomputes one
- * (the trainer retains it in `work-record.ts`), and stores the host's receipts.
- */
-export const verificationFeature: IslandFeature = {
-  messages: {
-    'show-moments': (turn, message) => turn.effect(message),
-    receipt: (turn, message) => turn.effect({ kind: 'receipt', message }),
-  },
+/** Stores the host's signed receipts for merged work. */
+export const receiptsFeature: IslandFeature = {
+  messages: { receipt: (turn, message) => turn.effect({ kind: 'receipt', message }) },
   session: (context) => ({
-    ...releasedHostHooks(context),
-    // The verification commitment includes a sketch of the update, which would leak a masked update, so omit it.
-    planUpload: async ({ masked }) =>
-      masked === undefined ? { work: (await context.trainer.account?.()) ?? null } : undefined,
-    effects: {
-      'show-moments': ({ hash }) =>
-        context.inBackground(async () => {
-          const moments = await context.trainer.moments?.(hash);
-          // If that optimizer state is no longer retained, send nothing: the host checks another round.
-          if (moments == null) return;
-          const [payload, stored] = 'bytes' in moments ? [moments.bytes, moments] : [moments, undefined];
-          try {
-            if (context.state.link === 'joined')
-              await context.connection.transfer({ content: { kind: 'moments' }, payload, hash }, 0);
-          } finally {
-            stored?.release();
-          }
-        }),
-      receipt: ({ message }) => keepReceipt(context.platform, context.hostKey, message),
-    },
+    effects: { receipt: ({ message }) => keepReceipt(context.platform, context.hostKey, message) },
   }),
 };
 

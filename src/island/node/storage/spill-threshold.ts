@@ -14,7 +14,7 @@ const MAX_CPU_BASE_PARAMETERS = 2e9;
  * @param pyTorchDevice undefined for the embedded engine
  */
 export function spillThreshold(
-  { job, manifest, checked, commits }: Pick<Welcome, 'job' | 'manifest' | 'checked' | 'commits'>,
+  { job, manifest, commits }: Pick<Welcome, 'job' | 'manifest' | 'commits'>,
   routes: readonly Pick<Route, 'url'>[],
   pyTorchDevice: string | undefined,
   environment: NodeJS.ProcessEnv = process.env,
@@ -30,7 +30,7 @@ export function spillThreshold(
     // Apple's GPU uses the machine's RAM.
     onGpu: !['cpu', 'mps'].includes(pyTorchDevice ?? 'cpu'),
     hasHostBuffers: pyTorchDevice !== undefined,
-    isVerified: checked === true || commits === true,
+    isVerified: commits === true,
   };
   const elements = fragmentsIn(manifest).reduce((sum, fragment) => sum + fragment.elements, 0);
   return spillBytes(environment, exchangeFitsInMemory(job, elements, local, spareBytes));

@@ -161,11 +161,11 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   }
 
   async otherPolicy(request: EngineRequest): Promise<PyTorchPolicy | undefined> {
-    // Rollouts are checked against the learner's log-probabilities, so it computes as exactly as a verified island.
+    // Rollouts are checked against the learner's log-probabilities, so it computes in float32.
     const { job } = request.assignment;
     const inner = { ...job.inner, precision: 'float32' } as const;
-    const assignment = { ...request.assignment, job: { ...job, inner }, checked: true };
-    const trainer = await this.otherEngine({ ...request, assignment });
+    const assignment = { ...request.assignment, job: { ...job, inner } };
+    const trainer = await this.otherEngine({ ...request, assignment, exact: true });
     return trainer === undefined ? undefined : new PyTorchPolicy(trainer);
   }
 

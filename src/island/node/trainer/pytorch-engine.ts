@@ -60,18 +60,17 @@ const MIN_SLOW_BASE_PARAMETERS = 1e9;
 export async function pyTorchEngineFor(
   choice: PyTorchChoice,
   {
-    assignment: { job, base, checked },
+    assignment: { job, base },
     sizes,
     options: { threads, seed = job.seed, recording, privacy },
     parameters,
+    exact,
   }: EngineRequest,
   say: (sentence: string) => void,
   mustYield?: () => boolean,
 ): Promise<PyTorchTrainer> {
   if ((minParameterCounts(job)?.frozen ?? 0) >= MIN_SLOW_BASE_PARAMETERS)
     say('loading the base model, which can take a few minutes');
-  // The host recomputes verified rounds in float32, and its tolerance does not cover a lower precision.
-  const exact = checked === true;
   const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, recording, privacy, say, mustYield };
   return createPyTorchEngine(choice, options, parameters);
 }

@@ -58,8 +58,7 @@ export class Bidder {
 
   async bid({ asked, bids, leases, key }: ParticipantView, terms: OfferTerms): Promise<void> {
     const { client, say } = this.#options;
-    // Add a price margin only if the market supports hourly caps; an older one would bill the margin in full.
-    const headroom = client.about.features?.includes('hourly-cap') ? HEADROOMS[0] : undefined;
+    const headroom = HEADROOMS[0];
     const rules = { ...this.#options.rules, headroom };
     const own = bids.filter(({ provider, standing }) => provider === key && standing.state === 'open');
     const leased = leases.filter(({ provider, standing }) => provider === key && standing.state !== 'closed');

@@ -1,7 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises';
 import { HelioError } from '../../../util/errors.ts';
-import { sanitized } from '../../../util/terminal-text.ts';
-import { isStalled, isSuspended } from '../../core/model/health.ts';
+import { isSuspended } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import type { LeaseMonitor, SeenIsland } from './lease-monitor.ts';
 import type { TenantOptions } from './options.ts';
@@ -12,8 +11,6 @@ const HEALTH_CHECK_MS = 2_000;
 export class HealthReporter {
   readonly #options: TenantOptions;
   readonly #monitor: LeaseMonitor;
-  /** By lease: the last health state that an older market, which lacks `report-health`, rejected. */
-  readonly #unsupported = new Map<string, string>();
 
   constructor(options: TenantOptions, monitor: LeaseMonitor) {
     this.#options = options;
@@ -35,22 +32,15 @@ export class HealthReporter {
   }
 
   async #report(lease: LeaseView, islands: readonly SeenIsland[]): Promise<void> {
-    const { client, say } = this.#options;
+    const { client } = this.#options;
     const health = this.#monitor.observe(lease, islands, performance.now() / 1000, Date.now() / 1000);
     if (health === undefined) return;
     if (health.state === lease.health?.state && isSuspended({ health }) === isSuspended(lease)) return;
-    if (this.#unsupported.get(lease.id) === health.state) return;
     try {
       await client.send({ kind: 'report-health', lease: lease.id, ...health });
     } catch (error) {
+      // The next check retries.
       if (!(error instanceof HelioError)) throw error;
-      // The next check retries, unless an older market does not know the command.
-      if (error.code !== 'HELIO-7001') return;
-      this.#unsupported.set(lease.id, health.state);
-      if (isStalled({ health }))
-        say(
-          `lease ${lease.id}: ${health.state.replaceAll('-', ' ')}. ${sanitized(health.detail ?? 'Its island is not training.')} This market's version cannot replace it; ask its operator to upgrade`,
-        );
     }
   }
 }

@@ -25,7 +25,6 @@ export async function requireReachable(
   client: Pick<MarketClient, 'about' | 'reachability'>,
   { addresses, fingerprint, isAnnounced }: RunAddress,
 ): Promise<void> {
-  if (!client.about.features?.includes('reachability')) return;
   const listed = (await Promise.all(addresses.map(resolve))).flat();
   const { address: seen } = await client.reachability();
   const own = listed.find(({ ip }) => ip === seen);

@@ -246,7 +246,7 @@ export class Settlement {
     let [released, held] = [otherTokens, 0];
     for (const key of stepChecked) {
       const { payableTokens, forfeitedTokens } = verificationOf(key)!;
-      const settled = payableTokens + (this.#reporter.isSupported ? forfeitedTokens : 0);
+      const settled = payableTokens + forfeitedTokens;
       released += settled;
       held += Math.max(0, this.#merged.of([key]) - settled);
     }

@@ -10,15 +10,11 @@ const REPORT_INTERVAL_MS = 30_000;
 export class VerificationReporter {
   readonly #options: TenantOptions;
   readonly #reportedMs = new Map<string, number>();
-  #hasWarned = false;
 
   constructor(options: TenantOptions) {
     this.#options = options;
   }
 
-  get isSupported(): boolean {
-    return this.#options.client.about.features?.includes('verification') === true;
-  }
 
   /** @param leases all leases of the run */
   async report(
@@ -30,10 +26,6 @@ export class VerificationReporter {
     for (const lease of leases) {
       const found = verificationOfLease(lease, leases, verificationOf);
       if (found === undefined) continue;
-      if (!this.isSupported) {
-        if (found.method === 'steps') this.#warn();
-        continue;
-      }
       const { id, verification: known } = lease;
       if (found.method !== 'steps' && hasLostResults(lease, verificationOf)) continue;
       const isUrgent = known?.method !== found.method || known.forfeitedTokens !== found.forfeitedTokens;
@@ -47,13 +39,6 @@ export class VerificationReporter {
     }
   }
 
-  #warn(): void {
-    if (!this.#hasWarned)
-      this.#options.say(
-        "this market's version pays for work after a day, even if it is unverified or forfeited; ask its operator to upgrade",
-      );
-    this.#hasWarned = true;
-  }
 }
 
 /** Whether a lease had step checks, and an island of it now has no result. Nothing is then known to have passed. */

@@ -4,15 +4,7 @@ import type { CommandOf } from '../model/commands.ts';
 import { isCounted, withMerge } from '../model/counted-merges.ts';
 import { isStalled } from '../model/health.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
-import {
-  amountOf,
-  type GenuineReceipt,
-  type Lease,
-  type LeasedIsland,
-  type Market,
-  type Objection,
-  type Payment,
-} from '../model/state.ts';
+import { amountOf, type GenuineReceipt, type Lease, type LeasedIsland, type Market, type Payment } from '../model/state.ts';
 import { closed, invalidState, moved } from '../model/transitions.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { hold, refundEscrow, release } from './escrow.ts';

@@ -38,7 +38,7 @@ export function requireRestriction(restrictTo: string | undefined, groups: reado
     throw new HelioError(
       'HELIO-1002',
       `market.restrictTo is "${restrictTo}", but this market does not approve machines.`,
-      'Use a community server of a version after 0.4.0, or remove the restriction.',
+      'Use a community server, or remove the restriction.',
     );
   const choices = [ALL_APPROVED, ...groups];
   if (!choices.includes(restrictTo))

@@ -4,7 +4,7 @@ import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { writeSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { sourceOf, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { shapeOf } from '../../../outer/fragments/fragments.ts';
-import { type Writing, writeFileAtomic, writeNow } from '../../../util/files.ts';
+import { type Writing, writeFileAtomic } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';

@@ -62,7 +62,7 @@ export const findingSchema = z.object({
   tokens: z.int().min(0),
   /** Evidence of incorrect work that a third party can check, or null if none was found. */
   refuted: z.string().nullable(),
-  /** `steps`: sampled microbatches are recomputed. `none`: this island cannot be verified. Absent: whole rounds are. */
+  /** `steps`: sampled microbatches are recomputed. `none`: this island cannot be verified. Absent in findings on whole rounds, of islands up to 0.3.0. */
   method: z.enum(['steps', 'none']).exactOptional(),
   /** With `steps`: the merged tokens that have passed verification and may be paid. Never decreases. */
   payableTokens: z.int().min(0).exactOptional(),

@@ -9,7 +9,7 @@ import { addMerged, ensurePeriod, forfeitedOf, newAccount, type Outcome, release
 export interface StepLedgerOptions {
   readonly files: CheckFiles;
   readonly restorePoints: RestorePoints | undefined;
-  /** The findings of earlier sessions that have a `method`, and a function that saves new ones. */
+  /** The findings of earlier sessions, and a function that saves new ones. */
   readonly findings: StepFindings['islands'];
   readonly keep: (findings: StepFindings) => void;
   readonly nowS: () => number;
@@ -50,20 +50,16 @@ export class StepLedger {
     return finding?.refuted === null ? finding.account : undefined;
   }
 
-  methodOf(key: string): Finding['method'] {
-    return this.#findings.get(key)?.method;
-  }
 
-  addUnverified(key: string, island: string): void {
-    if (this.#findings.has(key)) return;
-    this.#findings.set(key, { island, stood: 0, tokens: 0, refuted: null, method: 'none' });
-    this.#options.say(`the work of ${island} is not verified: its version of Heliotrope cannot commit to steps`);
-    this.save();
+
+  findingOf(key: string): Finding | undefined {
+    return this.#findings.get(key);
   }
 
   /** The account of an island that joins. An island whose key has failed before is banned again. */
   open(key: string, island: string): StepAccount {
-    const finding = this.#findings.get(key) ?? { island, stood: 0, tokens: 0, refuted: null, method: 'steps' };
+    const finding = this.#findings.get(key) ?? { island, stood: 0, tokens: 0, refuted: null };
+    finding.method = 'steps';
     finding.account ??= newAccount(this.#options.nowS());
     this.#findings.set(key, finding);
     if (finding.refuted !== null) void this.#ban(island, finding.refuted);

@@ -28,7 +28,7 @@ import { Challenger, type ChallengerOptions } from './challenger.ts';
 import type { Verdict } from './check-answer.ts';
 import type { Challenge } from './check-files.ts';
 import { CheckQueue, type CheckQueueOptions, type QueuedCheck } from './check-queue.ts';
-import type { Finding, StepAccount } from './finding.ts';
+import type { StepAccount } from './finding.ts';
 import { addChallenge, isEvading } from './step-account.ts';
 import { StepLedger, type StepLedgerOptions } from './step-ledger.ts';
 
@@ -85,13 +85,10 @@ export class StepVerifier implements StepChecks {
       for (const { id, isAnswered } of open) if (isAnswered) this.#queue.add({ key, id });
   }
 
-  methodOf(key: string): Finding['method'] {
-    return this.#ledger.methodOf(key);
+  isExempt(key: string): boolean {
+    return this.#ledger.findingOf(key)?.method === 'none';
   }
 
-  onUnverified(key: string, island: string): void {
-    this.#ledger.addUnverified(key, island);
-  }
 
   onJoined(joined: VerifiedIsland): void {
     const { key, island } = joined;
@@ -199,7 +196,7 @@ export class StepVerifier implements StepChecks {
       this.#ledger.addMerged(key, account, tokens);
     }
     const hasReleased = this.#ledger.release();
-    if (hasReleased || contributions.some(({ key }) => this.methodOf(key) !== undefined)) this.#ledger.save();
+    if (hasReleased || contributions.some(({ key }) => this.#ledger.findingOf(key) !== undefined)) this.#ledger.save();
   }
 
   /** Called when the run ends. Waits for the answers of connected islands and for all checks, and releases the rest. */

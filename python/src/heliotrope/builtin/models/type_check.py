@@ -34,9 +34,9 @@ from heliotrope.errors import HelioError
 _LENGTHS = (19, 6)
 # Relative errors. Rounding gives about 1e-6, and a wrong computation more than 1e-2.
 _TOLERANCE, _GRADIENT_TOLERANCE = 5e-4, 2e-3
-# Those of `src/util/first-model-types.ts`. They trained before this check existed, so a config of theirs
-# that cannot be shrunk is still accepted.
-_FIRST_TYPES = (
+# Those of `src/ml/models/known-model-types.ts`. They are known to train, so a config of theirs that cannot
+# be shrunk is accepted.
+_KNOWN_TYPES = (
     *("gemma", "gemma2", "gemma3_text", "gemma4_text", "gemma4_unified_text", "gpt_neox", "gpt_oss"),
     *("granite", "lfm2", "llama", "ministral3", "mistral", "olmo2", "olmo3", "phi3", "qwen2", "qwen3"),
     *("qwen3_5_moe_text", "qwen3_5_text", "qwen3_moe", "smollm3"),
@@ -87,7 +87,7 @@ def _check(config_json: str) -> tuple[bool, bool, bool]:
             try:
                 reference = tiny_copy(safe_config(values), library_model)
             except Exception:
-                if values["model_type"] in _FIRST_TYPES:
+                if values["model_type"] in _KNOWN_TYPES:
                     return True, False, False
                 raise
             records = [torch.randint(3, ORDINARY_TOKENS, (length,)) for length in _LENGTHS]

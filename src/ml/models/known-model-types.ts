@@ -1,8 +1,5 @@
-/**
- * The `transformers` model types that every island with the capability `transformers` builds, and their display names.
- * Never add to this list: other types need the capability `any-model-type`.
- */
-export const FIRST_MODEL_TYPES: ReadonlyMap<string, string> = new Map([
+/** The `transformers` model types whose configs count layers and widths in the standard way, and their display names. */
+export const KNOWN_MODEL_TYPES: ReadonlyMap<string, string> = new Map([
   ['gemma', 'Gemma'],
   ['gemma2', 'Gemma 2'],
   ['gemma3_text', 'Gemma 3'],

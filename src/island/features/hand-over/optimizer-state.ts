@@ -3,10 +3,9 @@ import { eachPiece, sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { type Floats, filledLike } from '../../../util/floats.ts';
 
 /**
- * Serializes optimizer state for verification and hand-over: step, age, loss scale and good steps as float64, then the moment tensors
+ * Serializes optimizer state for a hand-over: step, age, loss scale and good steps as float64, then the moment tensors
  * as float32, sorted by name.
  */
 type OptimizerState = Pick<TrainerState, 'step' | 'age' | 'lossScale' | 'goodSteps' | 'moments'>;
@@ -17,15 +16,10 @@ const HEAD_BYTES = 8 * HEAD.length;
 const byName = (moments: ParameterArrays): readonly string[] => [...moments.keys()].sort();
 
 export function packOptimizerState(state: OptimizerState): Uint8Array<ArrayBuffer> {
-  return new Uint8Array(packOptimizerStateLike(new Float32Array(0), state).buffer);
-}
-
-/** The bytes of {@link packOptimizerState}, in an array that is on disk if `like` is. */
-export function packOptimizerStateLike<F extends Floats>(like: F, state: OptimizerState): F {
   const sources = new Map(sourcesOf(state.moments));
   const head = new Float32Array(Float64Array.from(HEAD, (key) => state[key]).buffer);
   const elements = [...sources.values()].reduce((sum, source) => sum + elementsOf(source), head.length);
-  return filledLike(like, elements, (packed) => {
+  const packed = new Float32Array(elements);
     packed.set(head, 0);
     let offset = head.length;
     for (const name of byName(state.moments)) {
@@ -33,7 +27,7 @@ export function packOptimizerStateLike<F extends Floats>(like: F, state: Optimiz
       eachPiece(source, (piece, begin) => packed.set(piece, offset + begin));
       offset += elementsOf(source);
     }
-  });
+  return new Uint8Array(packed.buffer);
 }
 
 /**

@@ -48,7 +48,11 @@ async function withViewers(folder: string, pairs: number): Promise<readonly Figu
   const opened = await openRun({ kind: 'file', file, runs });
   const environment = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home') };
   const host = await RunHost.open({
-    ...hostOptions({ lan: false, heartbeatTimeout: 60, storeTimeout: 60 }, { host: '127.0.0.1', port: 0 }, { runs, environment }),
+    ...hostOptions(
+      { lan: false, heartbeatTimeout: 60, storeTimeout: 60 },
+      { host: '127.0.0.1', port: 0 },
+      { runs, environment },
+    ),
     ...{ folder: opened.folder, dataRoots: [], isLasting: false, tls: { tls: 'self-signed' }, emit: () => {} },
   });
   const { stage } = await host.begin(opened);

@@ -45,8 +45,7 @@ export const verificationTitle = ({ reason }: Verification): string =>
   `The machines' work ${reason === null ? 'is checked' : reason.startsWith(CHECKS_NEED) ? 'is checked only where the server can' : 'is not checked'}`;
 
 export function verificationText({ reason }: Verification): string {
-  if (reason === null)
-    return 'Work is verified by recomputing a random sample.';
+  if (reason === null) return 'Work is verified by recomputing a random sample.';
   const why = reason.replace(/\.?$/, '.');
   return reason.startsWith(CHECKS_NEED)
     ? `Work may go unverified: ${why} The end of the job and its payments still wait for the checks that can run.`

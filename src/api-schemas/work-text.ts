@@ -32,8 +32,7 @@ export function coverageText({ coverage }: Work): string | null {
   if (coverage === null) return null;
   const { cause, min, max } = coverage;
   if (cause === 'loss-spike') return `${atLeast(min)} of the data; batches were skipped after a loss spike`;
-  if (cause === 'unassigned-steps')
-    return `${atLeast(min)} of the data; some steps used an island's own files`;
+  if (cause === 'unassigned-steps') return `${atLeast(min)} of the data; some steps used an island's own files`;
   return max < 1
     ? `${atMost(max)} of the data; each island read a fixed shard`
     : 'each fixed shard had the steps for a full pass; single records are not tracked';

@@ -149,7 +149,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       ...['terminal', 'name', 'town', 'lat', 'lon', 'timeZone', 'pvPeak', 'tilt', 'facing', 'exportLimit', 'battery'],
       ...[
         'reserve',
-        'quiet',
+        'quietHours',
         'power',
         'monthlyData',
         'mode',

@@ -56,7 +56,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Location and panels:': 'lat lon time-zone grid-region tilt facing export-limit',
     'Energy policy:': 'reserve quiet-hours idle-only',
     'Meters:': 'meter home-assistant token-file evcc',
-    'Hardware:': 'device engine threads power',
+    'Hardware:': 'device engine threads power monthly-data',
     'On a market:': 'market price prices grace-period region uplink attribute exit-on-stdin-close',
   },
   plan: {
@@ -73,8 +73,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   },
   'runs submit': SUBMISSION,
   'community serve': {
-    [EVERYDAY]:
-      'host port providers free operator max-jobs grid-sources data-root require-step-checks',
+    [EVERYDAY]: 'host port providers free operator max-jobs grid-sources data-root require-step-checks',
     'Network and TLS:': ADDRESS,
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',

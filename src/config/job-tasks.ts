@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { encodeTask } from '../data/tasks/encode-task.ts';
-import { loadTask, readTask } from '../data/tasks/read-task.ts';
+import { loadTask } from '../data/tasks/read-task.ts';
 import type { Task } from '../data/tasks/task.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -12,21 +12,15 @@ import { permittedFiles } from './permitted-files.ts';
  * @param folder base of the run file's relative paths
  * @throws HelioError HELIO-1013 if the task is invalid, HELIO-1007 if it names a file outside `dataRoots`
  */
-export const loadJobTask = async (entry: Entry, folder: string): Promise<Task> => confined(loadTask, entry, folder);
-
-
-type Entry = NonNullable<Job['tasks']>[number];
-
-function confined<T>(
-  read: (...args: Parameters<typeof readTask>) => T,
-  { file, dataRoots, ...options }: Entry,
+export async function loadJobTask(
+  { file, dataRoots, ...options }: NonNullable<Job['tasks']>[number],
   folder: string,
-): T {
+): Promise<Task> {
   const permitted = (place: string): string => {
     if (dataRoots !== undefined) permittedFiles([place], dataRoots, false);
     return place;
   };
-  return read(permitted(path.resolve(folder, file)), options, (named, from) =>
+  return loadTask(permitted(path.resolve(folder, file)), options, (named, from) =>
     permitted(path.resolve(path.dirname(from), named)),
   );
 }
@@ -41,7 +35,6 @@ export async function checkJobTasks(
   const tasks = await Promise.all((job.tasks ?? []).map((entry) => loadJobTask(entry, folder)));
   return tasks.flatMap((task) => noticesOf(task, tokenizer, maxLength));
 }
-
 
 const noticesOf = (task: Task, tokenizer: Tokenizer, maxLength: number): readonly string[] => [
   ...task.notices,

@@ -1,4 +1,3 @@
-import { splitsOtherwise } from './server/capabilities.ts';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getRequestListener } from '@hono/node-server';
@@ -19,6 +18,7 @@ import type { RunSettings, RunState } from './core/state.ts';
 import type { RunEnergy } from './features/energy/run-energy.ts';
 import type { PlanView } from './features/energy/server-planner.ts';
 import { LoggedStateMachine, saveState } from './logged-state-machine.ts';
+import { splitsOtherwise } from './server/capabilities.ts';
 import { RunConnections } from './server/connections.ts';
 import type { FeatureContext } from './server/context.ts';
 import { EffectExecutor, type ExecutorContext } from './server/effect-executor.ts';
@@ -271,7 +271,6 @@ export class RunServer {
     this.#machine.logProgress(this.#options.nowMs());
     await this.#options.store.flush();
   }
-
 
   /** Stops taking events, and waits for the queued effects. */
   async #finishWork(): Promise<void> {

@@ -21,10 +21,7 @@ export interface ServerFeatures {
 }
 
 /** The table through which the server dispatches messages, uploads and effects. Register a new feature here. */
-export function createServerFeatures(
-  context: FeatureContext,
-  machine: () => RestartableMachine,
-): ServerFeatures {
+export function createServerFeatures(context: FeatureContext, machine: () => RestartableMachine): ServerFeatures {
   const relay = relayFeature(context);
   const energy = energyFeature(context);
   const handOver = handOverFeature(context);

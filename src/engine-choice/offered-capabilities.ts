@@ -11,7 +11,6 @@ const PACKAGES: Partial<Record<Capability, readonly string[]>> = {
   transformers: ['transformers', 'peft'],
   classifiers: ['transformers', 'accelerate'],
   nf4: ['bitsandbytes'],
-  'any-model-type': ['transformers', 'peft'],
   'router-loss': ['transformers', 'peft'],
 };
 
@@ -43,7 +42,9 @@ export async function offeredCapabilities(
   const maySwitch = isEmbeddedCpu(selection) && engine !== 'embedded';
   const python = selection.pytorch?.python ?? (maySwitch ? findPytorch(environment)?.python : undefined);
   const found = python === undefined ? [] : await find(python, environment);
-  return REQUIREMENTS.filter(
+  const offered = REQUIREMENTS.filter(
     ({ capability, needsPyTorch }) => !needsPyTorch || packagesFor([capability]).every((name) => found.includes(name)),
   ).map(({ capability }) => capability);
+  // A tenant of 0.7.0 asks for this capability as well.
+  return offered.includes('transformers') ? [...offered, 'any-model-type'] : offered;
 }

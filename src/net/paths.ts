@@ -10,8 +10,7 @@ export interface RunRoute {
 const ISLANDS = /^\/v1\/runs\/([^/]+)\/island$/;
 const COORDINATORS = /^\/v1\/runs\/([^/]+)\/coordinator(\/.+)$/;
 /** Paths that a coordinator handles. All others belong to the host. */
-const OWN =
-  /^\/(healthz|readyz|metrics|v1\/(status|join-requests|invitations|receipts|plan|lan|data|slices)(\/.*)?)$/;
+const OWN = /^\/(healthz|readyz|metrics|v1\/(status|join-requests|invitations|receipts|plan|lan|data|slices)(\/.*)?)$/;
 const OUTSIDE_V1 = /^\/(healthz|readyz|metrics)$/;
 
 /** Resolves the path of an island's WebSocket; undefined if it is not one. */

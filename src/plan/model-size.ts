@@ -118,7 +118,6 @@ export const stateBytesPerDevice = (model: ModelSize, devices: number): number =
 export const fits = (model: ModelSize, devices: number, memoryBytes: number): boolean =>
   placementOf(model, { memoryBytes }, devices).fits;
 
-
 /**
  * Global batch size in tokens: 0.292 · C^0.327, where C is the run's total FLOPs (DeepSeek LLM, arXiv 2401.02954,
  * section 3.1). A larger batch needs fewer merges but wastes tokens; a smaller one underuses the GPUs.

@@ -163,4 +163,3 @@ export function rowShapeOf(index: ShardIndex, context: number): RowShape {
   const maxRows = Math.max(1, Math.min(MAX_REQUEST.rows, Math.floor(MAX_REQUEST.bytes / maxBytes)));
   return { type, maxLength, maxBytes, maxRows };
 }
-

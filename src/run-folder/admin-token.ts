@@ -1,12 +1,10 @@
-import { orUndefined } from '../util/attempt.ts';
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
+import { orUndefined } from '../util/attempt.ts';
 import { isSameSecret } from '../util/constant-time.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readIdentifier } from '../util/json-file.ts';
 import { ADMIN_TOKEN_PATTERN, missingSecrets, secretFile } from './run-secrets.ts';
-
-
 
 /** The run's operator token. @throws HelioError HELIO-3001 if it is missing or damaged */
 export function readAdminToken(folder: string): string {
@@ -16,12 +14,9 @@ export function readAdminToken(folder: string): string {
   return token;
 }
 
-
-
 /** Whether `token` is the operator token of the run in `folder`. */
 export const isAdminToken = (folder: string, token: string): boolean =>
   orUndefined(() => isSameSecret(token, readAdminToken(folder))) === true;
-
 
 /** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */
 export function adminTokenOf(folder: string): string {

@@ -1,4 +1,18 @@
-import { closeSync, constants, copyFileSync, existsSync, fsync, fsyncSync, lstatSync, mkdirSync, openSync, readlinkSync, rmSync, statSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  constants,
+  copyFileSync,
+  existsSync,
+  fsync,
+  fsyncSync,
+  lstatSync,
+  mkdirSync,
+  openSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
 import { open } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -178,4 +192,3 @@ export function syncFolder(folder: string): void {
     if (descriptor !== undefined) closeSync(descriptor);
   }
 }
-

@@ -79,7 +79,6 @@ describe('an outer optimizer of a plug-in', () => {
     OUTER_OPTIMIZERS.add(method, { ...nesterov, [method]: () => 7 });
     expect(outerStepAlong({ ...RATES, optimizer: method }, 0)).toBe(7);
   });
-
 });
 
 describe('a meter of a plug-in', () => {

@@ -2,7 +2,6 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { lineChart } from '../../bench/pretraining/line-chart.ts';
-import { isOldCommand } from '../../src/cli/common/renamed.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { editDistance } from '../../src/formats/yaml-document.ts';
@@ -105,7 +104,7 @@ describe('the CLI', () => {
   const program = buildProgram(() => {});
 
   it('has help with an example for every command, and --json', () => {
-    for (const command of program.commands.filter((each) => !isOldCommand(each.name()))) {
+    for (const command of program.commands.filter((each) => each.name() !== 'run' && each.name() !== 'rules')) {
       let help = '';
       command.configureOutput({ writeOut: (text) => (help += text) }).outputHelp();
       expect([command.name(), help]).toEqual([

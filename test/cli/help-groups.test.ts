@@ -3,7 +3,6 @@ import { closeSync, openSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { describe, expect, it } from 'vitest';
-import { isOldCommand } from '../../src/cli/common/renamed.ts';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
 import { OPTION_SECTIONS } from '../../src/cli/help-options.ts';
 import { buildProgram } from '../../src/cli/program.ts';
@@ -14,7 +13,9 @@ describe('heliotrope --help', () => {
 
   it('lists every command in exactly one group', () => {
     const grouped = HELP_GROUPS.flatMap(({ commands }) => Object.keys(commands));
-    const names = program.commands.map((command) => command.name()).filter((name) => !isOldCommand(name));
+    const names = program.commands
+      .map((command) => command.name())
+      .filter((name) => name !== 'run' && name !== 'rules');
     expect(grouped.toSorted()).toEqual([...names, 'help'].toSorted());
   });
 

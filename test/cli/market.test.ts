@@ -111,7 +111,7 @@ it('the service restarts the market offer with the same options', () => {
     offers: offerArguments({
       market: 'https://market:7440/#fingerprint=ab',
       price: '0.1',
-      notice: 30,
+      gracePeriod: 30,
       uplink: 40,
       attribute: { tier: 'gold' },
     }),

@@ -33,12 +33,12 @@ function parsed(name: string, ...words: string[]): Record<string, unknown> {
   return command.opts();
 }
 
-  it.each(['serve', 'market serve'])('%s reads --heartbeat-timeout as seconds or as a duration', (command) => {
-    const [inSeconds, inMinutes] = ['120', '2m'].map((value) => parsed(command, '--heartbeat-timeout', value));
-    expect(inMinutes).toEqual(inSeconds);
-    for (const value of ['0', '', 'soon', '2 weeks'])
-      expect(() => parsed(command, '--heartbeat-timeout', value)).toThrow(/must be from 1 to \d+ seconds/);
-  });
+it.each(['serve', 'market serve'])('%s reads --heartbeat-timeout as seconds or as a duration', (command) => {
+  const [inSeconds, inMinutes] = ['120', '2m'].map((value) => parsed(command, '--heartbeat-timeout', value));
+  expect(inMinutes).toEqual(inSeconds);
+  for (const value of ['0', '', 'soon', '2 weeks'])
+    expect(() => parsed(command, '--heartbeat-timeout', value)).toThrow(/must be from 1 to \d+ seconds/);
+});
 
 it('takes an option from its flag, then from the environment, then from --config', () => {
   const file = path.join(folder, 'serve.yaml');

@@ -9,7 +9,7 @@ import { lossRangeOf } from '../../src/plan/index.ts';
 async function printed(model: string, options: Partial<PlanOptions> = {}, json = false): Promise<string> {
   const out = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
   try {
-    const all = { islands: '8', hostLink: 10_000, hostSpeed: 1, for: 'time', ...options } as const;
+    const all = { islands: '8', hostBandwidth: 10_000, hostMergeSpeed: 1, objective: 'time', ...options } as const;
     await plan(model, all, { json, runs: 'runs', environment: {} });
     return out.mock.calls.map(([text]) => String(text)).join('');
   } finally {

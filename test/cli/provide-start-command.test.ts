@@ -12,7 +12,7 @@ function setUp() {
     vi.restoreAllMocks();
     rmSync(home, { recursive: true });
   });
-  const answers = { yes: true, lat: '48', lon: '8', roof: 'none' };
+  const answers = { yes: true, lat: '48', lon: '8', pvPeak: 'none' };
   const context = { runs: home, environment: { HELIOTROPE_HOME: home }, json: false };
   return {
     file: path.join(home, 'site', 'site.yaml'),

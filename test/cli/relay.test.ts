@@ -17,7 +17,7 @@ it('a relay can run in only one process at a time', () => {
 });
 
 it('rejects a join code and asks for an invitation link', async () => {
-  const options = { dataCache: 1, patience: 1, merges: 1 };
+  const options = { dataCache: 1, reconnectTimeout: 1, merges: 1 };
   const context = { json: false, runs: '', environment: {} };
   await expect(relay('navy-tern-81', options, context)).rejects.toThrow(/is a join code.*needs an invitation link/);
 });
@@ -34,7 +34,7 @@ it.each([
   const printed: string[] = [];
   const stdout = vi.spyOn(process.stdout, 'write').mockImplementation((text) => printed.push(String(text)) > 0);
   try {
-    const options = { name: 'lisbon', port: 0, state: folder, dataCache: 1, patience: 2, merges: 1 };
+    const options = { name: 'lisbon', port: 0, state: folder, dataCache: 1, reconnectTimeout: 2, merges: 1 };
     const over = relay(writeLink({ ...place, invitation }), options, { json: true, runs: '', environment: {} });
     if (isRight) {
       await expect.poll(() => printed.join('')).toMatch(/"relay": "lisbon",\s+"link": "http/);

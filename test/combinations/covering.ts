@@ -26,7 +26,6 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'browser-island': 'needs a browser for each run',
   'private-examples': 'stands for two other features, which the runs have',
   'private-text': 'stands for two other features, which the runs have',
-  'round-verification': 'needs an island without step-checks, which test/e2e/step-checks.test.ts has',
   'running-statistics': 'only turns off slicing, which test/coordinator/aggregation/slices.test.ts has',
   'plug-in-optimizer': 'only turns off slicing, which test/coordinator/aggregation/slices.test.ts has',
   failover: 'needs several hosts and PostgreSQL',

@@ -122,7 +122,7 @@ describe('pairs of run-file features', () => {
 describe('an island that joins', () => {
   const full: JoiningIsland = {
     host: 'process',
-    software: 'heliotrope 0.4.0',
+    software: 'heliotrope 0.7.0',
     capabilities: [...CAPABILITIES],
     isVerified: false,
     isRelayed: false,
@@ -131,12 +131,11 @@ describe('an island that joins', () => {
   const versions = readFileSync(path.join(ROOT, 'python/src/heliotrope/protocol/versions.py'), 'utf8');
   const python: JoiningIsland = {
     ...full,
-    software: 'heliotrope-python 0.4.0',
+    software: 'heliotrope-python 0.7.0',
     capabilities: CAPABILITIES.filter((name) => versions.includes(`"${name}",`)),
   };
   const browser: JoiningIsland = { ...full, host: 'tab' };
   const verified = { ...full, isVerified: true };
-  const byRounds = { ...verified, capabilities: CAPABILITIES.filter((name) => name !== 'step-checks') };
   const relayed = { ...full, isRelayed: true };
   const withoutPort = { ...full, capabilities: CAPABILITIES.filter((name) => name !== 'gather') };
   const SLOW_LINKS = /^Adaptive compression is off for some islands/;
@@ -144,7 +143,6 @@ describe('an island that joins', () => {
   it.each<readonly [readonly ExampleId[], JoiningIsland, readonly RegExp[]]>([
     [['adaptive-overlap', 'butterfly', 'energy-plan'], full, []],
     [['adaptive-overlap'], verified, [SLOW_LINKS]],
-    [['adaptive-overlap'], byRounds, [/^Adaptive overlap is off for some islands: a verified/, SLOW_LINKS]],
     [['adaptive-overlap'], relayed, [/^Adaptive overlap is off for some islands: .* behind a relay/]],
     [['dropout'], verified, [SLOW_LINKS, /^Batch splitting is off/]],
     [['butterfly'], verified, [/^Butterfly all-reduce is not used .*: verified islands upload/, SLOW_LINKS]],

@@ -9,7 +9,7 @@ it('keeps every name of the latest release, except those that the changelog list
   const table = /### Removed names\n(.*?)\n#/s.exec(readFileSync(path.join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] ?? '';
   const listed = [...table.matchAll(/^\|([^|]*)/gm)].flatMap(([, cell]) => [...cell!.matchAll(/`([^`]+)`/g)]);
   const isListed = (line: string): boolean =>
-    listed.some(([, name]) => new RegExp(`[ .]${RegExp.escape(name!)}($|[ /=.])`).test(line));
+    listed.some(([, name]) => new RegExp(`[ .]${RegExp.escape(name!)}($|[ /=.:])`).test(line));
   expect(removedFrom(released, await publicInterfaceOf(ROOT)).filter((line) => !isListed(line))).toEqual([]);
 });
 

@@ -131,7 +131,7 @@ export class FlyingIsland {
       case 'challenge':
         return connection.send({
           ...(await helloOf(this.name, await this.#identity, message.nonce, this.#invitation)),
-          capabilities: ['gather', 'thin-link'],
+          capabilities: ['gather', 'thin-link', 'step-checks'],
         } as never);
       case 'admitted':
         return connection.send(FRESH as never);

@@ -12,7 +12,6 @@ import { encodeTask } from '../../src/data/tasks/encode-task.ts';
 import { pythonString } from '../../src/data/tasks/python-text.ts';
 import { loadTask } from '../../src/data/tasks/read-task.ts';
 import { type Document, openWhole, readingNotices } from '../../src/data/text/corpus.ts';
-import { readersFor } from '../../src/data/text/reader-version.ts';
 import { documentOf, documentOfRecord } from '../../src/data/text/records.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -203,17 +202,4 @@ it('a pair needs one prompt and two different answers', () => {
   expect(['b', ''].map((rejected) => read({ prompt: 'a', chosen: 'b', rejected }))).toEqual([undefined, undefined]);
   expect(report.notices().join()).toMatch(/are the same.*is empty/);
   expect(read({ chosen: 'It is blue', rejected: 'It is black' })).toMatchObject({ prompt: 'It is', text: ' blue' });
-});
-
-it.each([
-  [3, 'jsonl', { text: 'a' }, ''],
-  [3, 'parquet', { prompt: 'a', completion: 'b' }, ''],
-  [3, 'jsonl', { messages: [user('a'), YES] }, ''],
-  [4, 'jsonl', { messages: [user('a'), YES] }, '<think>'],
-  [4, 'jsonl', { question: 'a', solution: 'b', answer: 'c' }, ''],
-  [4, 'jsonl', { prompt: 'a', chosen: 'b', rejected: 'c' }, ''],
-  [4, 'csv', { text: 'a' }, ''],
-])('a new run records reader %d for %s with %j %s', async (version, format, record, opening) => {
-  const { files } = await open(write(format, record));
-  expect(readersFor(files, undefined, OPTIONS, markerTokenizer(simpleTemplate(opening)))).toEqual({ reader: version });
 });

@@ -4,14 +4,12 @@ import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { offerForSplitRule, requireSplitRule } from '../../src/coordinator/server/split-readers.ts';
 import { rowsOfSet, shardOfRows } from '../../src/data/examples.ts';
 import { keysOfTexts, splitByContent } from '../../src/data/row-order.ts';
 import { openFiles, openWhole, type Passages } from '../../src/data/text/corpus.ts';
 import { trustedFiles } from '../../src/data-loading/data-files.ts';
 import { type Preparation, tokenizerOf } from '../../src/data-loading/preparation.ts';
 import { type ExampleSubset, openOwnExamples, openRunExamples, openRunText } from '../../src/data-loading/run-data.ts';
-import type { DataOffer } from '../../src/protocol/delivery.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { openRlTask } from '../../src/rl/task.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
@@ -268,15 +266,5 @@ describe('the split rules', () => {
         expect(changes.reduce((a, b) => a + b)).toBeLessThanOrEqual(1);
       }),
     );
-  });
-
-  it('are not left to an older island, which would split by position', () => {
-    const run = { job: jobOf({ data: 'a.jsonl' }), preparation: '{"kind":"text","split":"stratified"}' };
-    const offer = { kind: 'delivered', files: [] } as unknown as DataOffer;
-    expect(offerForSplitRule(offer, run, [])).toEqual({ kind: 'delivered' });
-    expect(offerForSplitRule(offer, run, ['content-split'])).toBe(offer);
-    expect(offerForSplitRule(offer, { ...run, preparation: '{"kind":"text"}' }, [])).toBe(offer);
-    expect(() => requireSplitRule(run, ['files'])).toThrow(/would split the run's files differently/);
-    expect(() => requireSplitRule(run, [])).not.toThrow();
   });
 });

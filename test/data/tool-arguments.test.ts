@@ -6,7 +6,6 @@ import { afterAll, expect, it } from 'vitest';
 import { readToolCalls } from '../../src/data/answers/tool-calls.ts';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
 import { openWhole, readingNotices } from '../../src/data/text/corpus.ts';
-import { readersFor } from '../../src/data/text/reader-version.ts';
 import { digestOf } from '../../src/data/text/record-index.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf } from '../../src/data/token-stream.ts';
@@ -49,8 +48,6 @@ async function read(name: string, content?: string, version = 5, chatTemplate = 
       tokenizer.decode(encode(conversation!, name)[0]!.map(idOf)).slice('f?f'.length),
     ),
     notices: readingNotices(passages.files, undefined, options).join('\n'),
-    newRunVersion: (isSample = false) =>
-      readersFor(passages.files, undefined, options, { ...tokenizer, chatTemplate }, isSample).reader,
   };
 }
 
@@ -64,8 +61,8 @@ it.each([
   ],
   ['cells.csv', `messages,tools\n${ARGUMENTS.map((each) => `${cell(messagesOf(each))},${cell(TOOLS)}\n`).join('')}`],
 ])('the arguments in %s reach the model unchanged', async (name, content) => {
-  const { texts, newRunVersion } = await read(name, content);
-  expect([texts, newRunVersion()]).toEqual([ARGUMENTS, 5]);
+  const { texts } = await read(name, content);
+  expect(texts).toEqual(ARGUMENTS);
 });
 
 it.skipIf(PYTHON === undefined)('the arguments in Parquet lose the nulls and floats that Arrow adds', async () => {
@@ -92,42 +89,6 @@ it('a run that began with version 4 of the reader keeps its tokens and its split
     '{"id": 1234567890123456800, "rate": 1, "plan": {"2": [2, 1e-7], "9": 1e+21}, "minutes": 20}',
   ]);
   expect(digestOf(documents[0]!)).toBe('q/GArRdM02IFdtmRj5NJ6n6uK0M=');
-});
-
-it('a new run records an older reader only if that renders its conversations alike', async () => {
-  const chat = (content: string) =>
-    JSON.stringify([
-      { role: 'user', content },
-      { role: 'assistant', content },
-    ]);
-  const lines = [...Array.from({ length: 40 }, (_, i) => `a${i}`), ' b']
-    .map((each) => `{"messages": ${chat(each)}}`)
-    .join('\n');
-  const versionWith = async (template: string) => (await read('plain.jsonl', lines, 5, template)).newRunVersion();
-  expect(await versionWith(TEMPLATE)).toBe(3);
-  expect(await versionWith(TEMPLATE.replace('m.content', "m.content.lstrip('\\n')"))).toBe(5);
-});
-
-it('a new run records an older reader for tool calls only if that renders all of them alike', async () => {
-  const simple = Array.from({ length: 100 }, (_, i) => recordOf(`{"minutes": ${i}}`));
-  const { newRunVersion } = await read('simple.jsonl', simple.join('\n'));
-  expect([newRunVersion(), newRunVersion(true)]).toEqual([3, 5]);
-  // The last has equal values in both readers, and only its rendering differs.
-  for (const given of [
-    '{"rate": 1.0}',
-    '{"id": 1234567890123456789}',
-    '{"plan": {"9": 1, "2": 1}}',
-    '{"rate": 1e-07}',
-  ]) {
-    const mixed = await read('mixed.jsonl', [...simple, recordOf(given)].join('\n'));
-    expect(mixed.newRunVersion(), given).toBe(5);
-  }
-});
-
-it('a new run does not render more than 1 MiB of tool calls for that', async () => {
-  const versionWith = async (bytes: number) =>
-    (await read('long.jsonl', recordOf('{"minutes": 1}').replace('{', `{${' '.repeat(bytes)}`))).newRunVersion();
-  expect([await versionWith(2 ** 19), await versionWith(2 ** 20)]).toEqual([3, 5]);
 });
 
 it("a model's call keeps its numbers on the way to the client", () => {

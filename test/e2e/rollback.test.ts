@@ -10,7 +10,7 @@ import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { RunHost } from '../../src/host/host.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
-import { RunChecks } from '../../src/run/verification/verifier.ts';
+import { StepVerifier } from '../../src/run/verification/steps/step-verifier.ts';
 import { IS_SOAK } from '../soak.ts';
 import { scratch } from './command.ts';
 import { lightRun } from './light-run.ts';
@@ -50,7 +50,11 @@ async function hostedRun(
   const records: LiveRecord[] = [];
   const atStep = new Map<number, () => void>();
   const host = await RunHost.open({
-    ...hostOptions({ lan: false, lease: 60, storePatience: 60 }, { host: '127.0.0.1', port: 0 }, { runs, environment }),
+    ...hostOptions(
+      { lan: false, heartbeatTimeout: 60, storeTimeout: 60 },
+      { host: '127.0.0.1', port: 0 },
+      { runs, environment },
+    ),
     ...{ folder: opened.folder, dataRoots: [], isLasting: false },
     emit(_, line) {
       if (line.kind !== 'record') return;
@@ -142,7 +146,7 @@ it(
     // Samples read the checkpoints that this rollback deletes.
     vi.stubEnv('TEST_REAL_SAMPLES', '1');
     const { run, records, live, join, until, points, resume, read } = await hostedRun();
-    const endless = vi.spyOn(RunChecks.prototype, 'finish').mockImplementation(async (signal) => {
+    const endless = vi.spyOn(StepVerifier.prototype, 'finish').mockImplementation(async (signal) => {
       if (!signal!.aborted) await new Promise((resolve) => signal!.addEventListener('abort', resolve));
     });
     const verifies = async () => {

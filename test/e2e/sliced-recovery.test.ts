@@ -33,7 +33,11 @@ async function train(root: string, origin: Parameters<typeof openRun>[0], crashS
   const opened = await openRun(origin);
   const runs = path.dirname(opened.folder);
   const host = await RunHost.open({
-    ...hostOptions({ lan: false, lease: 60, storePatience: 60 }, { host: '127.0.0.1', port: 0 }, { runs, environment }),
+    ...hostOptions(
+      { lan: false, heartbeatTimeout: 60, storeTimeout: 60 },
+      { host: '127.0.0.1', port: 0 },
+      { runs, environment },
+    ),
     ...{ folder: opened.folder, dataRoots: [], isLasting: false },
     emit(_, line) {
       if (line.kind === 'record' && line.record.kind === 'merge' && line.record.runStep === crashStep)

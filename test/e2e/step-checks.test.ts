@@ -103,10 +103,7 @@ it('holds the payment of an island that leaves during a challenge, and pays it i
   expectVerified(verified, 'attic');
 });
 
-it.each([
-  { how: 'by whole rounds', outer: {}, finding: { stood: expect.toSatisfy((passed: number) => passed > 0) } },
-  { how: 'not at all if its rounds overlap', outer: { overlapSteps: 2 }, finding: { method: 'none', stood: 0 } },
-])('verifies an island without step-checks $how', async ({ outer, finding }) => {
+it('refuses a rented island without step-checks', async () => {
   const { send } = ReconnectingConnection.prototype;
   vi.spyOn(ReconnectingConnection.prototype, 'send').mockImplementation(function (
     this: ReconnectingConnection,
@@ -115,9 +112,8 @@ it.each([
     if (message.kind !== 'hello') return send.call(this, message);
     send.call(this, { ...message, capabilities: message.capabilities.filter((name) => name !== 'step-checks') });
   });
-  const verified = await verifiedRun({ ...rounds(outer), stop: { steps: 16 } });
+  const verified = await verifiedRun({ ...rounds({}), stop: { steps: 16 } });
   verified.join('attic');
-  await verified.until('over');
-  expect(verified.leftOut()).toEqual([]);
-  expect(verified.finding('attic')).toEqual({ island: 'attic', refuted: null, tokens: expect.any(Number), ...finding });
+  await vi.waitFor(() => expect(verified.notices.join()).toMatch(/attic ended: .*cannot commit/), WAIT);
+  expect(verified.merges()).toEqual([]);
 });

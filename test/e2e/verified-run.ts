@@ -23,7 +23,11 @@ export async function verifiedRun(runFile: Record<string, unknown> | ((folder: s
   const { folder } = opened;
   const [records, notices]: [LiveRecord[], string[]] = [[], []];
   const host = await RunHost.open({
-    ...hostOptions({ lan: false, lease: 60, storePatience: 60 }, { host: '127.0.0.1', port: 0 }, { runs, environment }),
+    ...hostOptions(
+      { lan: false, heartbeatTimeout: 60, storeTimeout: 60 },
+      { host: '127.0.0.1', port: 0 },
+      { runs, environment },
+    ),
     ...{ folder, dataRoots: [], isLasting: false },
     emit(_, line) {
       if (line.kind === 'record') records.push(line.record);

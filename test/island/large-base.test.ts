@@ -15,7 +15,7 @@ import { type Conditions, wantsFor } from '../../src/market/agents/tenant/requir
 import { screen } from '../../src/market/core/matching/screen.ts';
 import type { Offer } from '../../src/market/core/model/state.ts';
 import { capabilityAttributes, type OfferTerms, orderRequirementsSchema } from '../../src/market/core/model/terms.ts';
-import { canRepeatRounds, whyUnverifiable } from '../../src/run/verification/verifiable.ts';
+import { whyUnverifiable } from '../../src/run/verification/verifiable.ts';
 import { BEGIN_S, keyOf, OFFER, World } from '../market/world.ts';
 import { largeJob, QWEN3_8B, QWEN3_8B_PARAMETERS } from './large-job.ts';
 
@@ -26,7 +26,7 @@ describe('plan, for Qwen3-8B on 8 GB cards,', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-plan-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     writeFileSync(path.join(folder, 'config.json'), JSON.stringify(QWEN3_8B));
-    const given = { islands: '4', device: 'rtx-4060', up: 20, tokens: 3e7, lora: 16, context: 2_048 } as const;
+    const given = { islands: '4', device: 'rtx-4060', up: 20, tokens: 3e7, lora: 16, sequenceLength: 2_048 } as const;
     return planResultOf(planTraining(folder, { ...PLAN_DEFAULTS, ...given, ...options }, () => {}));
   }
 
@@ -39,7 +39,7 @@ describe('plan, for Qwen3-8B on 8 GB cards,', () => {
     expect(found.bytesPerMerge).toBeLessThan(43_646_976);
   });
 
-  it.each([{ quantization: 'int8' }, { context: 8_192 }] as const)(
+  it.each([{ quantization: 'int8' }, { sequenceLength: 8_192 }] as const)(
     'streams layers with %j, and is slower',
     (options) => {
       const [held, streamed] = [{}, options].map((each) => plan(each).plan.islands[0]!);
@@ -49,7 +49,7 @@ describe('plan, for Qwen3-8B on 8 GB cards,', () => {
   );
 
   it('does not fit 32,768 tokens', () => {
-    expect(plan({ context: 32_768 }).verdict).toMatchObject({ works: false, obstacles: [{ kind: 'memory' }] });
+    expect(plan({ sequenceLength: 32_768 }).verdict).toMatchObject({ works: false, obstacles: [{ kind: 'memory' }] });
   });
 });
 
@@ -87,9 +87,8 @@ describe('the market, for Qwen3-8B,', () => {
     expect(states).toEqual([undefined, undefined, 'not-connected']);
   });
 
-  it('is verified by steps, but not by whole rounds', () => {
-    for (const job of [NF4, largeJob()])
-      expect([whyUnverifiable(job, 0), canRepeatRounds(job, 0)]).toEqual([undefined, false]);
+  it('is verified by steps', () => {
+    for (const job of [NF4, largeJob()]) expect(whyUnverifiable(job, 0)).toBeUndefined();
   });
 });
 

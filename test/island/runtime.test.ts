@@ -325,33 +325,15 @@ it('trains while a staging trainer reads a snapshot, stages a merge and writes a
   expect(calls).toEqual(['capture', 'encode 7', 'decode', 'stage', 'take moved', 'save']);
 });
 
-// The releases 0.2.0 and 0.3.0 compare `software` with 'heliotrope 0.1.0'. test/real/released-kinds.test.ts runs them.
-it.each([
-  ['a host up to 0.3.0 that verifies it', [], true, ['test', 'heliotrope 0.1.0']],
-  ['a host up to 0.3.0 that does not verify it', [], false, ['test']],
-  ['a later host that verifies its rounds', ['step-checks'], true, ['test']],
-])('an island identifies its software to %s', async (_, capabilities, checked, expected) => {
-  const handshake = () =>
-    joining('').map((item) => {
-      if (item.kind !== 'told') return item;
-      if (item.message.kind === 'admitted') return told({ ...item.message, capabilities });
-      return item.message.kind === 'welcome' && checked ? told({ ...item.message, checked }) : item;
-    });
-  const script = handshake();
-  const names: string[] = [];
-  const connection = connectionOf({
-    send: (message) => {
-      if (message.kind === 'hello') names.push(message.software);
-      if (message.kind === 'ready') script.push(told({ kind: 'stop', reason: 'finished' }));
-    },
-    sleep: () => void script.splice(0, script.length, { kind: 'lost' }),
-    awaken: () => void script.push(...handshake()),
-    next: async () => {
-      await sleep(1);
-      return script.shift() ?? 'timeout';
-    },
+it('an island tells the owner of a host before 0.7.0 to upgrade', async () => {
+  // A host of 0.6.0 agrees to these, among others.
+  const capabilities = ['step-checks', 'slices', 'warm-start'];
+  const script = joining('').map((item) =>
+    item.kind === 'told' && item.message.kind === 'admitted' ? told({ ...item.message, capabilities }) : item,
+  );
+  const connection = connectionOf({ next: async () => script.shift() ?? 'timeout' });
+  await expect(new IslandSession(fakeHost(), connection, trainer, exchange).run()).rejects.toMatchObject({
+    code: 'HELIO-4006',
+    remedy: expect.stringContaining('Upgrade Heliotrope on the host'),
   });
-  const withStepChecks = fakeHost({ answers: () => expect.unreachable('no host asked for step checks') });
-  expect(await new IslandSession(withStepChecks, connection, trainer, exchange).run()).toBe('finished');
-  expect(names).toEqual(expected);
 });

@@ -14,7 +14,7 @@ const [REMOTE, LOCAL] = ['wss://train.example.org:7420', 'ws://127.0.0.1:7420'];
 it.each([
   ['a GPU island with 8.5 GB', 'in memory', REMOTE, 'cuda', 8.5, {}],
   ['a GPU island with 7.5 GB', 'on disk', REMOTE, 'cuda', 7.5, {}],
-  ['a verified GPU island with 8.5 GB', 'on disk', REMOTE, 'cuda', 8.5, { checked: true }],
+  ['a verified GPU island with 8.5 GB', 'on disk', REMOTE, 'cuda', 8.5, { commits: true }],
   ['a Mac with 8.5 GB', 'on disk', REMOTE, 'mps', 8.5, {}],
   ['a CPU island with 12 GB', 'in memory', REMOTE, undefined, 12, {}],
   ["a CPU island capped at the memory benchmark's target", 'on disk', REMOTE, undefined, 3.5, {}],

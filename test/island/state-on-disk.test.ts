@@ -26,7 +26,7 @@ import { fakeHost, realExchange } from './fakes.ts';
 const STEPS = 2;
 
 /** Joins twice in one state folder, so that the second session restores the first one's checkpoint. */
-async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boolean) {
+async function joinTwice(where: 'memory' | 'disk', outer: object) {
   const { place, files } = testDisk();
   const table = path.join(place.folder, 'rows.csv');
   writeFileSync(table, ['x,y', ...Array.from({ length: 40 }, (_, i) => `${i * i},${i % 3}`)].join('\n'));
@@ -56,7 +56,6 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
   for (const rounds of [4, 1]) {
     const inbox: Incoming[] = [{ kind: 'connected' }];
     const sent: string[] = [];
-    let commitment = '';
     const tell = (message: CoordinatorMessage): number => inbox.push({ kind: 'told', message });
     const give = (content: Content, payload: Uint8Array<ArrayBuffer>): void => {
       const sink = content.kind === 'global' && where === 'disk' ? modelSink(place, payload.length) : undefined;
@@ -72,9 +71,7 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
           sent.push(message.kind);
         },
         async transfer({ content, payload }) {
-          const work = content.kind === 'contribution' ? content.work : undefined;
-          commitment = work?.moments ?? commitment;
-          seen.results.push([await contentHash(payload), work?.sketch, work?.moments]);
+          seen.results.push(await contentHash(payload));
           sent.push(content.kind);
         },
         async next(timeoutMs) {
@@ -106,7 +103,6 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
     tell({
       ...{ kind: 'welcome', run: 'r', job, manifest: manifestOf(fragments), hostKey: '', data: { kind: 'private' } },
       ...{ shard: { index: 0, count: 1 }, restore: null, beginnings: [], fragments: [0] },
-      ...(checked ? { checked } : {}),
     });
     give({ kind: 'preparation' }, new TextEncoder().encode(JSON.stringify(preparation)));
     tell({ kind: 'place', fragment: 0, version: 0, stepsUntilDue: STEPS, round: 0 });
@@ -120,10 +116,6 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
         tell({ kind: 'evaluate', evaluation: version, parts: [0], of: 1 });
         tell({ kind: 'pull', fragment: 0, version: version - 1 });
         await until('contribution');
-        if (checked) {
-          tell({ kind: 'show-moments', hash: commitment });
-          await until('moments');
-        }
         seen.files.push(files.count);
         tell({ kind: 'place', fragment: 0, version, stepsUntilDue: STEPS, round: version });
         const merged = { fragment: 0, version, runStep: STEPS * version, form: 'update', codec: 'int4' } as const;
@@ -140,17 +132,16 @@ async function joinTwice(where: 'memory' | 'disk', outer: object, checked: boole
   return seen;
 }
 
-it.each([
-  [{}, true],
-  [{ localShare: 0.5, errorFeedback: false }, false],
-  [{ carryOver: true }, false],
-])('exchange state on disk changes no result and needs no copy of the model: %j', async (outer, checked) => {
-  const [inMemory, onDisk] = [await joinTwice('memory', outer, checked), await joinTwice('disk', outer, checked)];
-  expect(onDisk.results.length).toBeGreaterThanOrEqual(15);
-  expect(onDisk.results).toEqual(inMemory.results);
-  // Each of five rounds allocates a snapshot, the merged parameters and, with error feedback, a residual.
-  expect(inMemory.allocations).toBeGreaterThanOrEqual('errorFeedback' in outer ? 10 : 15);
-  expect(onDisk.allocations).toBe(0);
-  // No round leaves a file open.
-  expect(new Set(onDisk.files.slice(0, 4)).size).toBe(1);
-});
+it.each([{}, { localShare: 0.5, errorFeedback: false }, { carryOver: true }])(
+  'exchange state on disk changes no result and needs no copy of the model: %j',
+  async (outer) => {
+    const [inMemory, onDisk] = [await joinTwice('memory', outer), await joinTwice('disk', outer)];
+    expect(onDisk.results.length).toBeGreaterThanOrEqual(15);
+    expect(onDisk.results).toEqual(inMemory.results);
+    // Each of five rounds allocates a snapshot, the merged parameters and, with error feedback, a residual.
+    expect(inMemory.allocations).toBeGreaterThanOrEqual('errorFeedback' in outer ? 10 : 15);
+    expect(onDisk.allocations).toBe(0);
+    // No round leaves a file open.
+    expect(new Set(onDisk.files.slice(0, 4)).size).toBe(1);
+  },
+);

@@ -18,19 +18,18 @@ beforeAll(async () => {
 });
 
 it.each([
-  ['int8', 'webgpu', false, 'none', ['not quantizing the base: WebGPU has no int8']],
-  ['int8', 'cpu', true, 'none', ['not quantizing the base: the host verifies this work']],
-  ['int8', 'cpu', false, 'int8', []],
-  ['none', 'webgpu', false, 'none', []],
-] as const)('warns only of a base that is not held as asked: %s on %s, verified: %s', async (...row) => {
-  const [quantization, provider, checked, held, expected] = row;
+  ['int8', 'webgpu', 'none', ['not quantizing the base: WebGPU has no int8']],
+  ['int8', 'cpu', 'int8', []],
+  ['none', 'webgpu', 'none', []],
+] as const)('warns only of a base that is not held as asked: %s on %s', async (...row) => {
+  const [quantization, provider, held, expected] = row;
   // The engine is not started, so that the test needs no GPU.
   const create = vi.spyOn(Trainer, 'create').mockResolvedValue({} as Trainer);
   const warnings: string[] = [];
   const say: Say = (sentence, code) => void (isWarning(code) && warnings.push(sentence));
   const job = { ...lora.job, model: { ...lora.job.model, quantization } };
   const request = {
-    assignment: { job, checked, device: provider },
+    assignment: { job, device: provider },
     options: { model: lora.model, batchSize: 1, context: job.context, threads: 1 },
     parameters: new Map(),
   } as unknown as Parameters<typeof createEmbeddedEngine>[1];

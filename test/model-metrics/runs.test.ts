@@ -56,7 +56,14 @@ async function train(
     stop: new AbortController().signal,
   });
   over.catch(link.reject);
-  const common = { device: 'cpu', threads: 1, dataCache: 1, patience: 60, evaluate: true, listen: false } as const;
+  const common = {
+    device: 'cpu',
+    threads: 1,
+    dataCache: 1,
+    reconnectTimeout: 60,
+    evaluate: true,
+    listen: false,
+  } as const;
   const { stdout, stderr } = await printed(() =>
     Promise.all(
       sites.map(async (site) => join(await link.promise, { ...common, ...site, state: at(name, site.name) }, context)),

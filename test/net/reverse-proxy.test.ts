@@ -72,5 +72,5 @@ it('a host waits for islands, unless it has a timeout or started them itself', (
   const waits = (options: object) =>
     hostOptions({ ...SERVE_DEFAULTS, ...options }, { host: '', port: 0 }, { runs: '', environment: {} })
       .waitsForIslands;
-  expect([{}, { wait: 60 }, { localIslands: true }].map(waits)).toEqual([true, false, false]);
+  expect([{}, { idleTimeout: 60 }, { localIslands: true }].map(waits)).toEqual([true, false, false]);
 });

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { openModel } from '../../src/config/model-chain.ts';
 import { mergeAdapters, saveAdapter } from '../../src/ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../src/ml/models/hugging-face.ts';
+import { KNOWN_MODEL_TYPES } from '../../src/ml/models/known-model-types.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { originOf } from '../../src/ml/models/origin.ts';
 import { autoClassOf } from '../../src/ml/models/text-config.ts';
@@ -16,7 +17,6 @@ import { inStoredPrecision, joinArrays, type LazyArrays, sourceOf } from '../../
 import { baseModelOf, jobModelOf } from '../../src/model-layout/layout.ts';
 import { modelSchema } from '../../src/protocol/run-file/model.ts';
 import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
-import { KNOWN_MODEL_TYPES } from '../../src/ml/models/known-model-types.ts';
 import { PYTHON } from '../pytorch/python.ts';
 
 /** The multimodal model around a text model. test/model-types/ has the library's other types. */

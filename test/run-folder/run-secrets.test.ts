@@ -90,7 +90,6 @@ function contextOf(runs: string) {
   return { runs, json: false, environment: {} };
 }
 
-
 describe("a run's secrets", () => {
   it('are in no file of its folder, while it is served and afterwards', async () => {
     const runs = newRuns();

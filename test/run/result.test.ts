@@ -88,7 +88,7 @@ beforeAll(async () => {
   over.catch(serving.reject);
   link = await serving.promise;
   secrets = { ...secretTexts(folder), invitation: readLink(link).invitation! };
-  const visitor = { link, name: 'visitor', state: at('visitor'), patience: 60, out: at('contract.json') };
+  const visitor = { link, name: 'visitor', state: at('visitor'), reconnectTimeout: 60, out: at('contract.json') };
   contract = await printed(() => review(visitor, { ...context, json: false }));
   const site = { name: 'north', state: at('north'), data: [at('records.csv')], quiet: true, listen: false } as const;
   const options = {
@@ -96,7 +96,7 @@ beforeAll(async () => {
     device: 'cpu',
     threads: 1,
     dataCache: 1,
-    patience: 60,
+    reconnectTimeout: 60,
     evaluate: true,
     allowUnmasked: true,
   } as const;
@@ -168,7 +168,7 @@ describe('the result of a federation', () => {
     });
     await Promise.race([listening.promise, over]);
     const fetchAs = (site: string) =>
-      fetchRun(link, { state: at(site), out: at(`${site}-late`), patience: 0 }, { ...context, json: false });
+      fetchRun(link, { state: at(site), out: at(`${site}-late`), timeout: 0 }, { ...context, json: false });
     const said = [await printed(() => fetchAs('north'))];
     said.push(await printed(() => shareRun('federation', { out: at('both') }, { ...context, json: false })));
     const requests: string[] = [];

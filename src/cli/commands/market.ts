@@ -1,5 +1,5 @@
-import { Option } from 'commander';
 import type { Command } from 'commander';
+import { Option } from 'commander';
 import {
   exitOnStdinCloseOption,
   keepOpenOption,

@@ -1,7 +1,7 @@
-import { Option } from 'commander';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
+import { Option } from 'commander';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { type ColumnReport, reportTable } from '../../data/tables/column-report.ts';
 import { withOwnData } from '../../data-loading/data-access.ts';

@@ -118,8 +118,7 @@ export async function status(
   if (now === undefined) return showReport(summary!, folder, context, options);
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
-  if (context.json)
-    printJson({ ...now, joinRequests, simulation, mergeWorkers, ...verificationField(folder) });
+  if (context.json) printJson({ ...now, joinRequests, simulation, mergeWorkers, ...verificationField(folder) });
   else {
     const work = now.mergedSteps === undefined ? undefined : countedSteps(storedJobOf(folder), now.mergedSteps);
     const phase = shownRunState(now.phase, now.islands.filter(({ status }) => status === 'training').length);

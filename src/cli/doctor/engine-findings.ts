@@ -68,4 +68,3 @@ export async function checkEngines(
   );
   return { findings, selection };
 }
-

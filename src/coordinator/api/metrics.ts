@@ -27,7 +27,6 @@ const PHASES: readonly Phase[] = [
 ];
 const SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
-
 /** The minimum of the known values; NaN if there are none. */
 function minimum(values: readonly (number | null)[]): number {
   const known = values.filter((value) => value !== null);

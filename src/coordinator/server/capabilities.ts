@@ -3,7 +3,6 @@ import { HelioError } from '../../util/errors.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello } from './peer.ts';
 
-
 /** An island that lacks the run's split rule must not read the run's files itself, or it would train on validation rows. */
 export const splitsOtherwise = (preparation: string, capabilities: readonly string[]): boolean =>
   !capabilities.includes('input-split') && preparation.includes('"split":"by-input"');

@@ -5,7 +5,13 @@ import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import { offersResult } from '../../protocol/run-file/publish.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { explainedStatus } from '../../protocol/status.ts';
-import { requireCurrentIsland, agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import {
+  agreedVersion,
+  CAPABILITIES,
+  OLDEST_PROTOCOL,
+  PROTOCOL_VERSION,
+  requireCurrentIsland,
+} from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import { masksScores, suspensionOf, usesTaken } from '../core/faults/index.ts';

@@ -46,7 +46,6 @@ export class Receipts {
     return this.#last;
   }
 
-
   /** The receipts of a merge. The caller commits them with it, so that no crash leaves merged work unpaid. */
   sign(fragment: number, version: number, contributions: Contributions): Promise<ReceiptBatch> {
     return this.#sign(this.#take(fragment, version, contributions));

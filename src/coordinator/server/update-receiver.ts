@@ -79,7 +79,8 @@ export class UpdateReceiver {
         throw unexpected(
           `An update arrived ${isSecure ? 'unmasked in a run with' : 'masked in a run without'} secure aggregation.`,
         );
-      if (!(await isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature))) throw notSigned();
+      if (!(await isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature)))
+        throw notSigned();
       await this.#exclusively(peer, fragment, () => this.#store(peer, island, content, transfer));
     } finally {
       peer.begun.set(fragment, peer.begun.get(fragment)! - 1);

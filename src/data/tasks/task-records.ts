@@ -1,6 +1,6 @@
 import { decodeText } from '../../formats/text-encoding.ts';
 import { parseRecords, readRecords, readUnpacked } from '../text/record-files.ts';
-import { type FileRecords } from '../text/table-records.ts';
+import type { FileRecords } from '../text/table-records.ts';
 import { messageOf, type TaskRecord, taskError } from './task.ts';
 
 /** Reads a task's records. Unlike the readers of training data, it skips nothing: a dropped item changes the score. */
@@ -50,5 +50,3 @@ function withAllFields(file: string, { records, ...rest }: FileRecords): FileRec
 
 export const readJsonRecords = (file: string, namedAt?: string): readonly TaskRecord[] =>
   readTaskRecords(file, namedAt).records;
-
-

@@ -77,4 +77,3 @@ export function choose<T>(what: string, { type }: TokenizerComponent, known: Rea
   if (entry !== undefined) return entry;
   throw new TypeError(`its ${what} is of type ${String(type)}; supported types are ${Object.keys(known).join(', ')}`);
 }
-

@@ -365,4 +365,3 @@ export function zoneLookupOf(
     return parseResponse(name, z.object({ zone: zoneName }), answer).zone;
   };
 }
-

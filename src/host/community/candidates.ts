@@ -8,7 +8,7 @@ import { criticalIslandsOf, type FootprintMeter, openLeasesOf } from './footprin
 import { holdsOf, isDone, priceLimitOf } from './job-demand.ts';
 import { type JobRecord, sharingOf } from './job-record.ts';
 import type { LoadedBases } from './loaded-bases.ts';
-import { type JobPlacement } from './placement.ts';
+import type { JobPlacement } from './placement.ts';
 import { requirementsOf, tokensLeftOf } from './queue.ts';
 import type { RunningLimits } from './running-limits.ts';
 import type { Candidate } from './waiting-reason.ts';

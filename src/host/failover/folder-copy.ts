@@ -300,7 +300,6 @@ async function writeFiles(
 export const readTakenRunFile = (folder: string): Promise<void> =>
   new Reader().call('takenJob', [folder]).then(adoptParsedFiles, refuseNewerRunFile);
 
-
 function refuseNewerRunFile(error: unknown): void {
   // Other errors are reported when the run resumes.
   if (!(error instanceof HelioError && error.code === 'HELIO-1001')) return;

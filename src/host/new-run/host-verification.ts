@@ -7,7 +7,6 @@ export interface HostVerification {
   readonly verifiers?: Verifiers | undefined;
 }
 
-
 export async function withHostVerification(preview: Preview, host: HostVerification): Promise<Preview> {
   const { whyUnverified, verificationPackages = [] } = preview;
   if (whyUnverified != null) return preview;

@@ -277,4 +277,3 @@ function read(
   }
   return new ARRAYS[type](copy.buffer);
 }
-

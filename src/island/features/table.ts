@@ -9,7 +9,7 @@ import { relayFeature } from './relay/feature.ts';
 import { rlFeature } from './rl/feature.ts';
 import { secaggFeature } from './secagg/feature.ts';
 import { slowLinksFeature } from './slow-links/feature.ts';
-import { stepChecksFeature, receiptsFeature } from './verification/feature.ts';
+import { receiptsFeature, stepChecksFeature } from './verification/feature.ts';
 
 /**
  * The island's optional features. The state machine and the session call their hooks in this order. Each

@@ -62,10 +62,7 @@ export async function createEmbeddedEngine(
   if (quantization === 'int8')
     platform.say('holding the frozen base in int8, also for held-out losses; exports and `eval` use the original');
   else if (job.model.quantization === 'int8')
-    platform.say(
-      'not quantizing the base: WebGPU has no int8',
-      'base-not-quantized',
-    );
+    platform.say('not quantizing the base: WebGPU has no int8', 'base-not-quantized');
   const memoryBytes = platform.memoryBytes?.(assignment) ?? Number.POSITIVE_INFINITY;
   // Dropout masks depend on the micro-batches, and the host recomputes verified work with the run's.
   const maySplit = options.recording === undefined || (options.dropout ?? 0) === 0;

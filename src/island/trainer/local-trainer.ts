@@ -32,7 +32,6 @@ import { Staging } from './staging.ts';
 
 export { type EngineRequest, type StartEngine, seedOf, type TrainerPlatform } from './prepare-work.ts';
 
-
 /** State of one simulated island while another uses the trainer. `variates` is absent before its first turn. */
 export interface SimulatedIslandState {
   readonly trainer: TrainerState;
@@ -229,8 +228,6 @@ export class LocalTrainer implements IslandTrainer {
     if (correction != null) await trainer.correct(unpack(assignment.fragments[0]!, correction));
   }
 
-
-
   stepInputs(handle: number): Promise<Float32Array<ArrayBuffer>> {
     return this.#retained.inputsOf(handle);
   }
@@ -252,7 +249,6 @@ export class LocalTrainer implements IslandTrainer {
     const { trainer, assignment } = this.#ready();
     return adoptOptimizerState(trainer, assignment.job.inner, state, ifNewer);
   }
-
 
   /**
    * Switches to another island's state. Simulated islands take turns on one trainer.

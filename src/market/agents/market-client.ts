@@ -1,10 +1,10 @@
-import { outdatedPeerError } from '../../protocol/versions.ts';
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { isLoopback } from '../../net/address.ts';
 import { type Address, addressOfUrl, type JsonRequest, requestJson, UnreachableError } from '../../net/http-client.ts';
 import { YoungConnections } from '../../net/young-connections.ts';
 import type { Identity } from '../../protocol/identity.ts';
+import { outdatedPeerError } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
 import type { StoredJournalRecord } from '../core/ledger/journal.ts';
@@ -124,7 +124,8 @@ export class MarketClient {
    * @throws HelioError if the market rejects it, or HELIO-4002 if the market is unreachable
    */
   async send(command: Command): Promise<string> {
-    if (command.kind === 'deploy') for (const { wants } of command.groups) requireRestriction(wants.restrictTo, this.about.machineGroups);
+    if (command.kind === 'deploy')
+      for (const { wants } of command.groups) requireRestriction(wants.restrictTo, this.about.machineGroups);
     const nonce = randomBytes(16).toString('base64url');
     return this.#signed(async () =>
       this.#post(
@@ -227,7 +228,6 @@ export class MarketClient {
       nameTheMarket,
     );
   }
-
 }
 
 function nameTheMarket(error: unknown): never {

@@ -24,4 +24,3 @@ export const chanceOfCheck = (reliability: number): number =>
 
 /** The verification probability after an island has passed `passed` checks in this run. */
 export const chanceAfter = (chance: number, passed: number): number => Math.max(MIN_CHANCE, chance / (1 + passed / 4));
-

@@ -304,7 +304,6 @@ export class MarketHost {
   }
 }
 
-
 // Verification of the signatures inside commands, which the pure state machine takes as given.
 
 /** @throws HelioError HELIO-7005 unless each island signed for this provider, so none is paid for another's islands */

@@ -55,7 +55,6 @@ export interface Runtime {
   requireMemory?(need: MemoryNeed): void;
 }
 
-
 export function floatTensor(data: Float32Array, shape: readonly number[]): Tensor {
   return new Tensor('float32', data, shape);
 }

@@ -1,9 +1,9 @@
 import { HelioError } from '../../util/errors.ts';
-import { KNOWN_MODEL_TYPES } from './known-model-types.ts';
 import type { ParameterSpec, Role } from '../tensor/parameters.ts';
 import { type ConfigReader, objectReader, unusableModel } from './config-reader.ts';
 import { MAX_MODEL_HEADS, MAX_MODEL_LAYERS, MAX_MODEL_VOCABULARY, MAX_MODEL_WIDTH } from './decoder.ts';
 import type { LanguageFamily, LanguageSizes } from './family.ts';
+import { KNOWN_MODEL_TYPES } from './known-model-types.ts';
 import { MODEL_TYPES, type ModelType } from './model-types.ts';
 import { renamed } from './stored-names.ts';
 import { blockOf, expandShapes, type TensorShapes } from './tensor-shapes.ts';

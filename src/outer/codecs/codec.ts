@@ -127,4 +127,3 @@ export function decodeAll(codec: Codec, payload: Uint8Array): Float32Array<Array
   codec.read(payload, (chunk, offset) => all.set(chunk, offset));
   return all;
 }
-

@@ -1,11 +1,11 @@
-import { type Optimizer } from './optimizer.ts';
+import type { Optimizer } from './optimizer.ts';
 
 /**
  * Delayed Nesterov (Liu et al., Asynchronous Local-SGD Training for Language Modeling, arXiv 2401.09135, algorithm 3,
  * with c = 0). Each island's Δ moves θ by ηΔ/N on arrival. Every N-th step updates the momentum, v ← μv + ΣΔ/N, and
  * also moves θ by ημv. N asynchronous updates thus accumulate the momentum of one synchronous round, not of N.
  */
-export const delayedNesterov: Optimizer = ({
+export const delayedNesterov: Optimizer = {
   elementwise: true,
   initialSecondMoment: () => 0,
   step({ parameters, velocity, second, steps }, delta, { rate, momentum, momentumPeriod }, into) {
@@ -19,4 +19,4 @@ export const delayedNesterov: Optimizer = ({
       into.parameters[i] = parameters[i]! - rate * (share + (turn ? momentum * v : 0));
     }
   },
-});
+};

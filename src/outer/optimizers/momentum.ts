@@ -1,20 +1,20 @@
 import { wholeBlocks } from '../codecs/codec.ts';
 import { CHUNK, kernels } from '../codecs/kernels.ts';
-import { type GlobalFragment, type Optimizer, type Rates, type Target } from './optimizer.ts';
+import type { GlobalFragment, Optimizer, Rates, Target } from './optimizer.ts';
 
 /** v ← μv + Δ, then θ ← θ − η(Δ + μv), as `torch.optim.SGD` with `nesterov=True` and no dampening (DiLoCo, arXiv 2311.08105, algorithm 1). μ = 0, η = 1 is FedAvg. */
-export const nesterov: Optimizer = ({
+export const nesterov: Optimizer = {
   elementwise: true,
   step: (current, delta, rates, into) => withMomentum(current, delta, rates, into, true),
   effectiveStepSize: ({ rate, momentum }, correlation) => rate * (1 + momentum / (1 - momentum * correlation)),
-});
+};
 
 /** v ← μv + Δ, then θ ← θ − ηv: FedAvgM (Hsu et al., arXiv 1909.06335, section 4). */
-export const momentum: Optimizer = ({
+export const momentum: Optimizer = {
   elementwise: true,
   step: (current, delta, rates, into) => withMomentum(current, delta, rates, into, false),
   effectiveStepSize: ({ rate, momentum: share }, correlation) => rate / (1 - share * correlation),
-});
+};
 
 function withMomentum(
   { parameters, velocity }: GlobalFragment,

@@ -35,4 +35,3 @@ export interface Optimizer {
   /** Long-run step size along Δ, given the correlation ρ of consecutive Δ. Omit it for per-element learning rates. */
   effectiveStepSize?(rates: Rates, correlation: number): number;
 }
-

@@ -180,4 +180,3 @@ export function seedsToOpen(
     return { seeds: [seeds.find((seed) => seed.with === site)!, ...missing], partners: seeds.length };
   });
 }
-

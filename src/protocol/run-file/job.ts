@@ -108,4 +108,3 @@ export function readJob(given: Readonly<Record<string, unknown>>): {
 
 /** A federated analytics job: it queries the sites' tables and trains no model. */
 export type AnalyticsJob = Job & { readonly question: Question };
-

@@ -173,7 +173,8 @@ export async function textOfFiles(
   for (const kind of ['text', 'records', 'pairs'] as const) {
     if (kind === 'text' ? plain.size === 0 : !hasRecords) continue;
     const text = tokenized(tokenizer, passages, (document) => kindOf(document) === kind);
-    const context = options.sequenceLength ?? Math.min(positions, DEFAULTS[kind === 'text' ? 'text' : 'records'].context);
+    const context =
+      options.sequenceLength ?? Math.min(positions, DEFAULTS[kind === 'text' ? 'text' : 'records'].context);
     const records = recordsOf(text, kind === 'pairs');
     const isSplit = kind === 'records' && records.length > text.records;
     if (isSplit)

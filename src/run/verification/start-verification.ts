@@ -1,9 +1,8 @@
-import { type StepVerifier } from './steps/step-verifier.ts';
-import { type WorkChecks } from '../../coordinator/server/work-checks.ts';
 import { createHash, randomInt } from 'node:crypto';
 import { existsSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { DataSource } from '../../coordinator/server/data-source.ts';
+import type { WorkChecks } from '../../coordinator/server/work-checks.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import type { Assignment } from '../../island/core/trainer-interface.ts';
@@ -14,12 +13,12 @@ import type { Say } from '../../util/notices.ts';
 import type { RestorePoints } from '../checkpoints/restore-points.ts';
 import { frozenFile, publishedFile } from '../prepare/parameters.ts';
 import type { BuiltinRun, PreparedRun } from '../prepare/prepare-run.ts';
-import { writeFindings, endStepChecks, findingsIn } from './findings-file.ts';
+import { endStepChecks, findingsIn, writeFindings } from './findings-file.ts';
 import type { TrustedGradient } from './steps/host-recomputer.ts';
 import { startStepChecks } from './steps/start-step-checks.ts';
 import { hashData, hashSettings, hasSameInputs } from './steps/step-inputs.ts';
+import type { StepVerifier } from './steps/step-verifier.ts';
 import { whyUnverifiable } from './verifiable.ts';
-
 
 /** Writes the frozen base weights to one file, once and in chunks, so that the run is not blocked. */
 async function baseOf(prepared: PreparedRun, folder: string): Promise<Assignment['base']> {
@@ -131,7 +130,6 @@ function chancesIn(folder: string): (invitation: string) => number | undefined {
     return chances.get(invitation);
   };
 }
-
 
 const uncheckedError = (why: string): HelioError =>
   new HelioError(

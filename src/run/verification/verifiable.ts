@@ -13,7 +13,6 @@ export function whyUnverifiable(job: Job, parameters: number): string | undefine
   return conflict.remedy === '' ? conflict.reason : `${conflict.reason}. ${conflict.remedy}`;
 }
 
-
 function circumstancesOf(job: Job, parameters: number): CircumstanceId[] {
   const { trained = parameters } = (job.model.lora && minParameterCounts(job)) ?? {};
   const circumstances: CircumstanceId[] = ['verification'];

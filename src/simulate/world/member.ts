@@ -86,4 +86,3 @@ export const UPDATE_OVERHEAD_BYTES = { up: 810, down: 690 } as const;
 
 /** Size of the run file, tensor manifest and data preparation, measured in the same run. */
 export const WELCOME_BYTES = 3_000;
-

@@ -101,7 +101,7 @@ it('any answers give a valid site file that can be simulated', async () => {
         // Skip modes that need missing hardware, which any site file rejects.
         const needsRoof = flags.mode === 'sun' || flags.mode === 'sun-and-battery';
         fc.pre(
-          !(needsRoof && flags.roof === 'none') && !(flags.mode === 'sun-and-battery' && flags.battery === 'none'),
+          !(needsRoof && flags.pvPeak === 'none') && !(flags.mode === 'sun-and-battery' && flags.battery === 'none'),
         );
         fc.pre(!(flags.mode === 'sun-and-battery' && flags.reserve === '100'));
         // Mode waste needs a meter and an export limit, which these answers lack.

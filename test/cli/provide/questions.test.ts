@@ -142,7 +142,7 @@ describe('the grid signal', () => {
   });
 
   it('is proposed in a question, which is repeated after an unknown region', async () => {
-    const { answers, shown } = await typed(['Fresno', 'CAISO', 'sce', '', '', '', '', '']);
+    const { answers, shown } = await typed(['Fresno', 'CAISO', 'sce', '', '', '', '', '', '']);
     expect(shown).toMatch(/probably Pacific Gas & Electric.*CAISO is not a grid region.*SCE \(Southern/s);
     expect(intensityOf(answers)).toMatchObject({ region: 'SCE' });
   });

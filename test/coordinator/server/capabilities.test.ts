@@ -6,7 +6,6 @@ import { IslandSession } from '../../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../../src/island/transport/reconnecting-connection.ts';
 import type { BaseOffer } from '../../../src/protocol/base-offer.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
-import type { Job } from '../../../src/protocol/run-file/run-file.ts';
 import { CAPABILITIES } from '../../../src/protocol/versions.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { largeJob } from '../../island/large-job.ts';
@@ -78,12 +77,22 @@ it.each([
 });
 
 it.each([
-  [false, { kind: 'admitted' }],
-  [true, refusal('read the run')],
-])('an older island may train on tokens of text reader 4, but not read files (private: %s)', async (own, expected) => {
-  const job = largeJob({}, { data: { ...largeJob().data, private: own } as Job['data'] });
-  const { answer } = await host({ job, preparation: '{"reader":4}' });
-  expect(await answer('old', { capabilities: OLDER })).toMatchObject(expected);
+  ['heliotrope 0.1.0', refusal('before 0.7.0')],
+  ['heliotrope 0.6.0', refusal('before 0.7.0')],
+  ['heliotrope-python 0.6.0', refusal('before 0.7.0')],
+  ['heliotrope 0.7.0', { kind: 'admitted' }],
+  ['heliotrope-python 0.7.0', { kind: 'admitted' }],
+  ['heliotrope 0.10.0', { kind: 'admitted' }],
+])('answers an island with %s', async (software, expected) => {
+  const { answer } = await host({});
+  expect(await answer('attic', { software })).toMatchObject(expected);
+});
+
+it('refuses an island that would read the files with another split rule', async () => {
+  const { answer } = await host({ preparation: JSON.stringify({ kind: 'table', split: 'by-input' }) });
+  const capabilities = CAPABILITIES.filter((name) => name !== 'input-split');
+  expect(await answer('old', { capabilities })).toMatchObject(refusal('copies of rows'));
+  expect(await answer('new', { capabilities: CAPABILITIES })).toMatchObject({ kind: 'admitted' });
 });
 
 describe('before the download', () => {

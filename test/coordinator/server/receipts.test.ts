@@ -19,21 +19,15 @@ async function purgedOf(mergedAtDays: readonly number[]): Promise<readonly numbe
     run: 'r',
     sign: async () => 'signature',
     nowS: () => nowS,
-    store: new Proxy(store, {
-      get: (target, name) =>
-        name !== 'addReceipts'
-          ? Reflect.get(target, name)
-          : (...[signed, purgeAtS]: Parameters<SqlRunStore['addReceipts']>) => {
-              if (purgeAtS !== undefined) purged.push((purgeAtS - NOW_S) / DAY_S);
-              return target.addReceipts(signed, purgeAtS);
-            },
-    }),
+    store,
   });
   for (const [i, day] of mergedAtDays.entries()) {
     nowS = NOW_S + day * DAY_S;
     const claimed = { steps: 1, tokens: 1, form: 'update', codec: 'f32' };
     receipts.handedIn(0, 'a', { key: 'k', version: i, round: i + 1, claimed, hash: 'h', signature: 's' });
-    await receipts.merged(0, i + 1, [{ island: 'a', weight: 1, steps: 1, tokens: 1 }], () => undefined);
+    const { signed, purgeAtS } = await receipts.sign(0, i + 1, [{ island: 'a', weight: 1, steps: 1, tokens: 1 }]);
+    if (purgeAtS !== undefined) purged.push((purgeAtS - NOW_S) / DAY_S);
+    await store.addReceipts(signed, purgeAtS);
   }
   expect(await store.receipts(null)).toHaveLength(mergedAtDays.length);
   return purged;

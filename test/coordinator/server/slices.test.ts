@@ -11,13 +11,14 @@ import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { connectionLimits } from '../../../src/net/limits.ts';
 import { updateText } from '../../../src/protocol/identity.ts';
 import type { CoordinatorMessage } from '../../../src/protocol/messages.ts';
+import { passingChecks } from '../../shared/step-checks.ts';
 import { FIRST_UPDATE, type Hosted, helloOf, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
 
 /** A scripted island follows "Slices" in docs/reference/protocol-extensions.md, with its own hashes and requests. */
 
 const SLICE = 2 ** 18;
 const ELEMENTS = 2 * SLICE + 5;
-const SLICED = { capabilities: ['receipts', 'slices'] };
+const SLICED = { capabilities: ['receipts', 'slices', 'step-checks'] };
 const HEADER = { ...FIRST_UPDATE, kind: 'upload-begin', upload: 'first-try' } as const;
 
 const VALUES = Float32Array.from({ length: ELEMENTS }, (_, i) => (i % 1_001) / 1_024);
@@ -260,8 +261,7 @@ it.each<[string, RegExp, Mistake]>([
 });
 
 it('a verified island keeps frames, and cannot avoid its checks by uploading slices', async () => {
-  const isChecked = (invitation: string | null): invitation is string => invitation !== null;
-  const run = await host({ checks: { isChecked, picks: () => true, check: () => {} } });
+  const run = await host({ checks: passingChecks((invitation) => invitation !== null) });
   const island = await pulled(run);
   expect((await island.hears('welcome')).manifest.sliceElements).toBeUndefined();
   expect(island.all('download-begin')).toEqual([]);

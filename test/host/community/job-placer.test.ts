@@ -117,10 +117,6 @@ describe('the queue', () => {
     expect([placedAfter(100), placedAfter(8)]).toEqual([['waits'], ['P']]);
   });
 
-  it('does not move a job off a provider of an earlier version, whose island would lose its round', () => {
-    expect(serverWith({ P: OFFER, Q: offerOf(0) }).decide(jobOf('J', runningOn('P')))).toEqual(['P']);
-  });
-
   it('moves the rollouts of reinforcement learning once it knows which provider has them', () => {
     const placeable = { ...PLACEABLE, minIslands: 2, handsOver: false };
     const placement = { islands: [...'PQ'].map((name) => ({ provider: keyOf(name), sinceS: BEGIN_S - HOUR_S })) };

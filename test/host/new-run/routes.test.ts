@@ -97,7 +97,8 @@ it("marks the assistant's tokens as trained, and those beyond the context as tru
     const tokens = 'documents' in sample ? sample.documents[0]!.tokens : [];
     return tokens.flatMap(({ text, role }) => (role === wanted ? [text] : [])).join('');
   };
-  expect(await textOf(undefined, 'trained')).toBe('Yes ☀<|im_end|>');
+  const asked = Number(/<b>(\d+)/.exec(await textOf(undefined, 'masked'))![1]);
+  expect(await textOf(undefined, 'trained')).toBe(`${asked % 2 === 0 ? 'Yes' : 'No'} ☀<|im_end|>`);
   expect(await textOf(undefined, 'masked')).toMatch(
     /user\nIs <b>\d+<\/b> even\?<\|im_end\|>\n<\|im_start\|>assistant\n/,
   );

@@ -32,12 +32,6 @@ it.each([
   expect(market.said.join('\n')).toMatch(/0\.036 credits per hour of training, at most 0\.0\d+ credits per million/);
 });
 
-it('on a market without hourly caps a provider adds no headroom', async () => {
-  const market = new VirtualMarket();
-  market.features = undefined;
-  expect((await leaseOn(market)).price).toEqual({ perMTokensMicro: 10_000, perHourMicro: 0 });
-});
-
 it('a provider reports the time before the first step, and pauses, as idle', async () => {
   const market = new VirtualMarket();
   const lease = await leaseOn(market);

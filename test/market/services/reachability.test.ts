@@ -3,7 +3,6 @@ import { RunHost } from '../../../src/host/host.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { requireReachable } from '../../../src/market/agents/tenant/reachability.ts';
 import { dialBack } from '../../../src/market/server/dial-back.ts';
-import type { MarketSummary } from '../../../src/market/server/schema.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { newRuns } from '../../host/api/fixtures.ts';
 import { hostOptions } from '../../host/host-options.ts';
@@ -18,7 +17,6 @@ it.each([
   ['192.168.1.2:7420', false, '127.0.0.1', false, /^reachable$/],
 ])('a run at %s (announced: %s), seen at %s (port open: %s)', async (at, isAnnounced, address, isReachable, result) => {
   const market = {
-    about: { features: ['reachability'] } as MarketSummary,
     reachability: async () => ({ address, isReachable }),
   };
   const checked = requireReachable(market, { addresses: [at], fingerprint: 'f'.repeat(64), isAnnounced });

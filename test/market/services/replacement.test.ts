@@ -4,7 +4,6 @@ import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { explainedStatus } from '../../../src/protocol/status.ts';
 import { islandsOfLease } from '../../../src/run/market/invitations.ts';
-import { HelioError } from '../../../src/util/errors.ts';
 import { BEGIN_S, keyOf, World } from '../world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
 
@@ -115,15 +114,6 @@ it('providers that all take 100 s to connect are not replaced in a loop', async 
   await market.pass(900);
   expect(market.leases.length).toBeLessThanOrEqual(5);
   expect(market.mine('T').leases[0]).toMatchObject({ standing: { state: 'active' }, health: { state: 'ready' } });
-});
-
-it('on a market of an earlier version the tenant is still told why it waits', async () => {
-  const market = await rented(then(BUSY));
-  market.refuse = ({ kind }) => {
-    if (kind === 'report-health') throw new HelioError('HELIO-7001', 'Invalid input.', 'See /v1/openapi.json.');
-  };
-  await market.pass(60);
-  expect(market.said.filter((line) => /paused. The machine is in use.*upgrade/.test(line))).toHaveLength(1);
 });
 
 it('only the tenant reports the health of a lease, and a stalled lease is still paid for its work', () => {

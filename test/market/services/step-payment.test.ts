@@ -5,9 +5,8 @@ import { islandKey, receiptOf } from '../world.ts';
 import { VirtualMarket } from './virtual-market.ts';
 
 /** The tenant's agent pays for an island with step checks. Each merge has 100,000 tokens, for 1,000 micro-credits. */
-async function rented(features?: string[]) {
+async function rented() {
   const market = new VirtualMarket();
-  if (features !== undefined) market.features = features;
   const { world } = market;
   const receipts: SignedReceipt[] = [];
   const refuted = new Map<string, string>();
@@ -110,11 +109,4 @@ it('an island that rejoins under a new lease is neither paid early nor charged t
   await merge(next, 2);
   expect(await paidAfter()).toBe(2_000);
   expect(await paidAfter({ payableTokens: 400_000 })).toBe(4_000);
-});
-
-it('on a market of an earlier version, confirms only payable tokens and warns once', async () => {
-  const { market, paidAfter } = await rented(['hourly-cap']);
-  expect(await paidAfter({ payableTokens: 100_000, forfeitedTokens: 100_000 })).toBe(1_000);
-  expect(market.mine('T').leases[0]!.verification).toBeUndefined();
-  expect(market.said.filter((sentence) => sentence.includes('even if it is unverified'))).toHaveLength(1);
 });

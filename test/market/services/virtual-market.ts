@@ -32,8 +32,6 @@ export class VirtualMarket {
   exitStatus: (run: string) => number | undefined = () => undefined;
   /** When each island was started. */
   readonly starts: number[] = [];
-  /** The features that the market advertises. */
-  features: string[] | undefined = ['hourly-cap', 'verification'];
   readonly #watchers = new Watchers('test');
   readonly #killed = new Set<string>();
   readonly #islands = new Map<string, { readonly startedS: number; readonly script: Script }>();
@@ -126,7 +124,7 @@ export class VirtualMarket {
       return { version: this.#watchers.versionOf(key), ...this.mine(name) };
     };
     const client: Partial<MarketClient> = {
-      about: { features: this.features } as MarketSummary,
+      about: {} as MarketSummary,
       skewS: 0,
       nowS: () => Date.now() / 1000,
       mine,

@@ -187,7 +187,8 @@ describe('model.quantization', () => {
     expect(quantizationOf(job({ quantization: 'none' }), 135e6)).toBe('none');
   });
 
-  it.each([{ device: 'webgpu' }, { checked: true }])('does not apply to an island with %o', (island) => {
+  it('does not apply on WebGPU', () => {
+    const island = { device: 'webgpu' };
     expect(quantizationOf(job({ quantization: 'int8' }), 135e6, island)).toBe('none');
   });
 

@@ -6,7 +6,6 @@ import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
-import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { TEXT_READER_VERSION } from '../../../src/data/text/corpus.ts';
@@ -20,7 +19,7 @@ import { DatasetStream } from '../../../src/run/data/dataset-stream.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 import type { Thread } from '../../../src/util/remote-calls.ts';
 import { settingsFor } from '../../coordinator/world.ts';
 import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from '../../hub/dataset-hub.ts';
@@ -289,10 +288,7 @@ describe('which runs stream', () => {
       { job, preparation, dataFolder: home, folder: path.join(home, 'run/d') },
       () => {},
     );
-    const run = { job, preparation: JSON.stringify(preparation), data };
-    expect(() => requireTextReader(run, ['text'])).toThrow('The run streams its text');
-    expect(() => requireTextReader(run, ['stream'])).not.toThrow();
-    expect([whyUnverifiable(job, 1_000), canRepeatRounds(job, 1_000)]).toEqual([undefined, false]);
+    expect(whyUnverifiable(job, 1_000)).toBeUndefined();
     expect(await data.stream!.block(0, 1e9, 0)).toBe('this island is too far ahead of the run');
     await data.close(true);
   });

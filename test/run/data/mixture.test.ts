@@ -8,7 +8,6 @@ import { bundleRun } from '../../../src/client/run-bundle.ts';
 import { readRunFile, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
-import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { decodeTokens, isMasked } from '../../../src/data/token-stream.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';
 import { runReadOptions, type TextPreparation } from '../../../src/data-loading/preparation.ts';
@@ -27,7 +26,7 @@ import { settingsOf } from '../../../src/run/prepare/coordinator-settings.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { batchesOfStep } from '../../../src/run/verification/steps/step-data.ts';
-import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 import { type LearningWorld, parseWorld } from '../../../src/simulate/world-file.ts';
 import type { Thread } from '../../../src/util/remote-calls.ts';
 import { ROOT } from '../../e2e/command.ts';
@@ -437,12 +436,7 @@ it.each([
     expect(await batchesOfStep(delivered, job, { shard: 1, seed: 0, position })).toEqual(await Promise.all(simulated));
   }
   expect(assignsWork(job)).toBe(name === 'ranges');
-  expect([whyUnverifiable(job, 1_000), canRepeatRounds(job, 1_000)]).toEqual([undefined, false]);
-  const hosted = { job, preparation: JSON.stringify(preparation), data: delivered };
-  expect(() => requireTextReader(hosted, ['text'])).toThrow(
-    /streams its text.*Install the version that the host has\.$/s,
-  );
-  expect(() => requireTextReader(hosted, ['stream'])).not.toThrow();
+  expect(whyUnverifiable(job, 1_000)).toBeUndefined();
 });
 
 it('simulates the phases, and weights the loss of each source', async () => {

@@ -143,7 +143,9 @@ describe('data.promptField and data.completionField', () => {
   it('are never sent to an island that would ignore them, and cannot be added to a run that has begun', () => {
     const job = sharedJob(jobOf({ paths: 'a.jsonl', ...PAIR }));
     const capabilities = CAPABILITIES.filter((name) => name !== 'prompt-fields');
-    expect(() => requireCapabilities({ job, base: null }, { capabilities, host: 'tab' })).toThrow(/data\.promptField/);
+    expect(() => requireCapabilities({ job, preparation: '' }, { capabilities, host: 'tab' })).toThrow(
+      /data\.promptField/,
+    );
     const now = { 'data.field': null, 'data.promptField': 'text' };
     expect(() => requireSameInputs({ 'data.field': null }, now)).toThrow(
       /data\.promptField is text, but it was not set/,

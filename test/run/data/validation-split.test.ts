@@ -6,7 +6,6 @@ import { stringify } from 'yaml';
 import { findData } from '../../../src/config/draft/find-data.ts';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
-import { requireSplitRule } from '../../../src/coordinator/server/split-readers.ts';
 import { documentBatchesOf } from '../../../src/data/batches.ts';
 import { openFiles } from '../../../src/data/text/corpus.ts';
 import { splitsOfFolder } from '../../../src/data/text/folder-splits.ts';
@@ -71,7 +70,7 @@ describe('a validation file', () => {
 });
 
 describe('the validation split', () => {
-  it('keeps the copies of a record on one side, across files, and refuses islands that would not', async () => {
+  it('keeps the copies of a record on one side, across files', async () => {
     const { job, preparation, tokenizer, notices } = await prepare({
       paths: ['once.jsonl', 'again.jsonl'],
       validationFraction: 0.1,
@@ -81,8 +80,6 @@ describe('the validation split', () => {
     const [trained, held] = [training, validation].map((part) => Array.from(part.documents(), ({ prompt }) => prompt));
     expect([trained!.length, held!.length, held!.filter((each) => trained!.includes(each))]).toEqual([180, 20, []]);
     expect(notices).toContainEqual(expect.stringContaining('Copies of other records: 160'));
-    const run = { job, preparation: JSON.stringify(preparation) };
-    expect(() => requireSplitRule(run, ['files', 'content-split'])).toThrow('would split');
   });
 
   it('holds out 128 long records of 2,000, and validates on all of them', async () => {

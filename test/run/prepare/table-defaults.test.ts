@@ -3,12 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
-import { preparationWithoutReader, requireEncoding } from '../../../src/coordinator/server/encoding-readers.ts';
 import { encodePiecewise, fitPiecewise } from '../../../src/data/tables/piecewise.ts';
 import { openOwnExamples } from '../../../src/data-loading/run-data.ts';
 import { type OpenedRun, openRun } from '../../../src/run/lifecycle/open-run.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-table-defaults-'));
 const table = path.join(folder, 't.csv');
@@ -74,28 +72,6 @@ it('has fixed bins that depend on no row, and only for numeric columns', async (
   expect(ramps.map(({ input }) => input)).toEqual(Array(16).fill(3));
   // The standard normal distribution has 12.5 / 17 of its mass below 0.629 (Python's statistics.NormalDist).
   expect(ramps[12]!.from).toBeCloseTo(0.629, 1);
-});
-
-it('keeps older islands from reading a table without its bins', async () => {
-  const runOf = async (source: string) => {
-    const { job, preparation } = await prepare(source);
-    return { job, preparation: JSON.stringify(preparation) };
-  };
-  const older = { capabilities: ['tables'], host: 'process', software: 'heliotrope 0.1.0' } as const;
-  const hello = (more: object = {}) => ({ ...older, capabilities: [...older.capabilities], ...more });
-  const shared = await runOf(DATA);
-  expect(() => requireEncoding(shared, hello())).not.toThrow();
-  const sent = JSON.parse(preparationWithoutReader(shared)!);
-  expect(sent.shape).toEqual(JSON.parse(shared.preparation).shape);
-  await expect(openOwnExamples(shared.job, sent, [table])).rejects.toThrow('needs Heliotrope 0.4.0');
-  expect(preparationWithoutReader(await runOf(DATA.replace('target:', 'numericEncoding: standard, target:')))).toBe(
-    undefined,
-  );
-  const federation = await runOf(PRIVATE.replace('target:', 'numericEncoding: fixed-bins, target:'));
-  expect(() => requireEncoding(federation, hello())).toThrow('encodes numeric columns in bins');
-  expect(() => requireEncoding(federation, hello({ capabilities: ['piecewise'] }))).not.toThrow();
-  // Released islands reject a key that they do not know in `data`.
-  expect(sharedJob(federation.job).data).not.toHaveProperty('numericEncoding');
 });
 
 it('resumes with the stored settings and encoding, or without one', async () => {

@@ -1,9 +1,8 @@
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { expect, it } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import { offerForReader, requireTableReader } from '../../../src/coordinator/server/table-readers.ts';
 import { openRunData } from '../../../src/island/node/data/island-data.ts';
 import { ownNumbers } from '../../../src/island/node/federation/question-data.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
@@ -76,35 +75,6 @@ it('tells islands the inferred task, and not the columns that the host ignores',
     'a       feature  number, 4 to 7; 1 missing',
     'y       target   number, 0.5 to 2',
   ]);
-});
-
-describe('an island without the capability tables', () => {
-  const older = { host: 'process', software: 'heliotrope 0.1.0', capabilities: [] };
-  const runOf = async (table: string, more = '') => {
-    const { job, preparation } = await prepare(table, more);
-    return { job, preparation: JSON.stringify(preparation) };
-  };
-  const [PLAIN, GAPS, DATES] = ['a,y\n5,p\n3,q\n', 'a,y\n5,p\n,q\n', 'a,y\n2026-03-04,p\n2026-03-05,q\n'];
-
-  it.each([
-    [PLAIN, true, false],
-    [GAPS, false, false],
-    [GAPS, true, true],
-    [DATES, false, true],
-  ])('with the table %j, private: %s, is refused: %s', async (table, isPrivate, isRefused) => {
-    const run = await runOf(table, `, private: ${isPrivate}`);
-    if (isRefused) expect(() => requireTableReader(run, older)).toThrow(/Install the version/);
-    else requireTableReader(run, older);
-    requireTableReader(run, { ...older, capabilities: ['tables'] });
-    requireTableReader(run, { ...older, host: 'tab' });
-  });
-
-  it('is not told where to download the table', async () => {
-    const offer = { kind: 'delivered' as const, path: '/data', token: 't', files: [] };
-    const run = await runOf(PLAIN);
-    expect(offerForReader(offer, run, [])).not.toHaveProperty('files');
-    expect(offerForReader(offer, run, ['tables'])).toHaveProperty('files');
-  });
 });
 
 it("a question counts a site's spreadsheet export like the clean table", async () => {

@@ -2,14 +2,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it, vi } from 'vitest';
-import { offerForTextReader, requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { idOf } from '../../../src/data/token-stream.ts';
 import { trustedFiles } from '../../../src/data-loading/data-files.ts';
 import { tokenizerOf } from '../../../src/data-loading/preparation.ts';
 import { openOwnText, openRunText } from '../../../src/data-loading/run-data.ts';
-import type { DataOffer } from '../../../src/protocol/delivery.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
-import { writeTinyBase } from '../../ml/models/tiny-base.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-reader-'));
 vi.stubEnv('HELIOTROPE_HOME', path.join(folder, 'home'));
@@ -52,46 +49,4 @@ it('an island reports on the text of its owner, and refuses a reader that it lac
   await openOwnText(job, preparation, files, options, (notice) => said.push(notice));
   expect(said).toEqual([expect.stringContaining('40 lines')]);
   await expect(openOwnText(job, { ...preparation, reader: 99 }, files, options)).rejects.toThrow(/reader 99/);
-});
-
-it('an older island does not read the files of a new run itself', async () => {
-  const { job, preparation } = await open(NEW);
-  const [current, older] = [preparation, { ...preparation, reader: undefined }].map((each) => ({
-    job,
-    preparation: JSON.stringify(each),
-  }));
-  const tokens = { kind: 'delivered', path: '/data', token: 't' } as const;
-  const offer: DataOffer = { ...tokens, files: [{ url: 'https://example.org/a.txt', sha256: 'a'.repeat(64) }] };
-  expect(offerForTextReader(offer, current!, [])).toEqual(tokens);
-  expect(offerForTextReader(offer, current!, ['text'])).toBe(offer);
-  expect(offerForTextReader(offer, older!, [])).toBe(offer);
-  expect(() => requireTextReader(current!, ['files'])).toThrow(/would read the run's text differently/);
-  expect(() => requireTextReader(current!, ['files', 'text'])).not.toThrow();
-  expect(() => requireTextReader(older!, ['files'])).not.toThrow();
-});
-
-it("tool calls that an older reader renders alike admit its islands, and a current island's own stay exact", async () => {
-  const at = (name: string): string => path.join(folder, name);
-  writeTinyBase('llama', at('base'));
-  const chat_template = `{% for m in messages %}{{ m.content }}{% for c in m.tool_calls or [] %}\
-{{ c.function.name }}{{ c.function.arguments | tojson }}{% endfor %}{{ eos_token }}{% endfor %}`;
-  writeFileSync(at('base/tokenizer_config.json'), JSON.stringify({ chat_template, eos_token: '<|endoftext|>' }));
-  const record = (i: number, n: string): string =>
-    `{"messages": [{"role": "user", "content": "${i}"}, {"role": "assistant", "tool_calls": [{"function": {"name": "f", "arguments": {"n": ${n}}}}]}]}\n`;
-  async function begin(name: string, n: string) {
-    writeFileSync(at(`${name}.jsonl`), Array.from({ length: 40 }, (_, i) => record(i, n)).join(''));
-    writeFileSync(at(`${name}.yaml`), JSON.stringify({ data: `${name}.jsonl`, model: { base: 'base' } }));
-    const { run } = await open({ kind: 'file', file: at(`${name}.yaml`), runs: at('runs') });
-    const { job, preparation } = await open({ kind: 'resume', folder: run });
-    const admit = () =>
-      requireTextReader({ job, preparation: JSON.stringify(preparation) }, ['files', 'text', 'text-4']);
-    return { job, preparation, admit };
-  }
-  const [integers, floats] = [await begin('integers', '1'), await begin('floats', '1.0')];
-  expect(integers.admit).not.toThrow();
-  expect(floats.admit).toThrow(/would read the run's text differently/);
-  const { tokens } = await openOwnText(integers.job, integers.preparation, [at('floats.jsonl')], options);
-  expect(tokenizerOf(integers.preparation).decode([...tokens.read(0, tokens.length)].map(idOf))).toContain(
-    '{"n": 1.0}',
-  );
 });

@@ -1,7 +1,7 @@
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { readJobTask } from '../../../src/config/job-tasks.ts';
+import { loadJobTask } from '../../../src/config/job-tasks.ts';
 import { parseRunFile, storedJobOf, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
 import type { Summary } from '../../../src/report/summary.ts';
@@ -117,7 +117,7 @@ it("confines a submitted run's task, and the files that the task names, to the d
   written('root/reads.yaml', { include: 'colors.yaml', dataset_kwargs: { data_files: { test: '../colors.jsonl' } } });
   const submit = async (file: string) => {
     const text = JSON.stringify({ data: 'text.txt', tasks: [{ file, dataRoots: [cwd] }] });
-    return readJobTask((await submittedJob({ file: text, name: 'sent' }, [root])).tasks![0]!, root);
+    return loadJobTask((await submittedJob({ file: text, name: 'sent' }, [root])).tasks![0]!, root);
   };
   expect((await submit('colors.yaml')).items).toHaveLength(12);
   const many = JSON.stringify({ data: 'text.txt', tasks: Array(60).fill('colors.yaml') });

@@ -69,8 +69,7 @@ export function warmStartFeature(context: FeatureContext): ServerFeature {
         if (holds.length > 0 || context.state().merges === 0 || peer.capabilities.includes('files')) return;
         if (parameters > MAX_TRAINED_PARAMETERS)
           return notify(island, 'the run trains more than 150 million parameters');
-        if (!canHandOver(peer))
-          return notify(island, 'it is a Python island or is behind a relay');
+        if (!canHandOver(peer)) return notify(island, 'it is a Python island or is behind a relay');
         cold.add(peer);
         refresh();
       },

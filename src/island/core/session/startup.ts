@@ -1,4 +1,3 @@
-import { requireCurrentHost } from '../../../protocol/versions.ts';
 import { dataArePrivate } from '../../../data-loading/data-access.ts';
 import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { countFragments } from '../../../outer/shared-momentum.ts';
@@ -7,6 +6,7 @@ import { contentHash } from '../../../protocol/hash.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import { readJob, unitOf } from '../../../protocol/run-file/job.ts';
 import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
+import { requireCurrentHost } from '../../../protocol/versions.ts';
 import { type Floats, release } from '../../../util/floats.ts';
 import { requireSameTerms, type Terms } from '../contract.ts';
 import { helloOf, readWelcome } from '../handshake.ts';

@@ -88,8 +88,7 @@ export class ButterflyExchange implements DirectExchange {
   ): Promise<Offer | undefined> {
     const { fragment, version, round, steps, tokens, form, codec } = content as Contribution;
     const parts = codecParts(codec);
-    if (this.#server === undefined || form !== 'update' || parts.kind !== 'numbers')
-      return undefined;
+    if (this.#server === undefined || form !== 'update' || parts.kind !== 'numbers') return undefined;
     const whole = payload.subarray(0, payload.length);
     const cut = cutIntoChunks(parts.numbers, elements, whole, chunkCount(elements, islands));
     const chunks = await Promise.all(

@@ -2,8 +2,8 @@ import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { MAX_LOSS_SCALE } from '../../../ml/training/loss-scaler.ts';
 import type { TrainingEngine } from '../../../ml/training/training-engine.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { impossibleState } from './optimizer-state.ts';
 import { unpackHandedState } from './handed-state.ts';
+import { impossibleState } from './optimizer-state.ts';
 
 /**
  * Loads another island's optimizer state. The parameters and the position in the schedule stay as the host set them.

@@ -20,13 +20,13 @@ export function packOptimizerState(state: OptimizerState): Uint8Array<ArrayBuffe
   const head = new Float32Array(Float64Array.from(HEAD, (key) => state[key]).buffer);
   const elements = [...sources.values()].reduce((sum, source) => sum + elementsOf(source), head.length);
   const packed = new Float32Array(elements);
-    packed.set(head, 0);
-    let offset = head.length;
-    for (const name of byName(state.moments)) {
-      const source = sources.get(name)!;
-      eachPiece(source, (piece, begin) => packed.set(piece, offset + begin));
-      offset += elementsOf(source);
-    }
+  packed.set(head, 0);
+  let offset = head.length;
+  for (const name of byName(state.moments)) {
+    const source = sources.get(name)!;
+    eachPiece(source, (piece, begin) => packed.set(piece, offset + begin));
+    offset += elementsOf(source);
+  }
   return new Uint8Array(packed.buffer);
 }
 

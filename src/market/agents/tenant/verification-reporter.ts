@@ -15,7 +15,6 @@ export class VerificationReporter {
     this.#options = options;
   }
 
-
   /** @param leases all leases of the run */
   async report(
     leases: readonly LeaseView[],
@@ -38,7 +37,6 @@ export class VerificationReporter {
         say(`lease ${id}: ${integer(found.forfeitedTokens)} tokens are not paid, because challenges were not answered`);
     }
   }
-
 }
 
 /** Whether a lease had step checks, and an island of it now has no result. Nothing is then known to have passed. */

@@ -4,7 +4,14 @@ import type { CommandOf } from '../model/commands.ts';
 import { isCounted, withMerge } from '../model/counted-merges.ts';
 import { isStalled } from '../model/health.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
-import { amountOf, type GenuineReceipt, type Lease, type LeasedIsland, type Market, type Payment } from '../model/state.ts';
+import {
+  amountOf,
+  type GenuineReceipt,
+  type Lease,
+  type LeasedIsland,
+  type Market,
+  type Payment,
+} from '../model/state.ts';
 import { closed, invalidState, moved } from '../model/transitions.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { hold, refundEscrow, release } from './escrow.ts';
@@ -151,7 +158,6 @@ export function end(context: MarketContext, payment: Payment, how: PaymentEnd): 
   const deployment = market.deployments.get(payment.deployment);
   if (deployment !== undefined) refundEscrow(context, deployment, payment.id);
 }
-
 
 export function dispute(context: MarketContext, { payment: id, answer }: CommandOf<'dispute'>): string {
   const { market, nowS } = context;

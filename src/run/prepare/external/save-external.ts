@@ -9,7 +9,6 @@ import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
 
-
 /** The steps of {@link saveExternal}. */
 export function* savingExternal(
   folder: string,

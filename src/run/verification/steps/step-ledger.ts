@@ -50,8 +50,6 @@ export class StepLedger {
     return finding?.refuted === null ? finding.account : undefined;
   }
 
-
-
   findingOf(key: string): Finding | undefined {
     return this.#findings.get(key);
   }

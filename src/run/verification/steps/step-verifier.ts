@@ -89,7 +89,6 @@ export class StepVerifier implements StepChecks {
     return this.#ledger.findingOf(key)?.method === 'none';
   }
 
-
   onJoined(joined: VerifiedIsland): void {
     const { key, island } = joined;
     const { model, files } = this.#options;

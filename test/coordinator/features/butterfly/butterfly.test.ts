@@ -8,6 +8,7 @@ import type { DirectExchange } from '../../../../src/island/features/butterfly/d
 import { encodeNumbers } from '../../../../src/outer/codecs/numbers.ts';
 import type { NumberCodecName } from '../../../../src/protocol/codec-names.ts';
 import { contentHash } from '../../../../src/protocol/hash.ts';
+import { passingChecks } from '../../../shared/step-checks.ts';
 import { FlyingIsland } from '../../flying-island.ts';
 import { type Hosted, hosted } from '../../hosted.ts';
 
@@ -48,7 +49,7 @@ async function begin(
     {
       job,
       randomInt: () => 0,
-      checks: { isChecked: (id): id is string => id === 'checked', picks: () => false, check: () => {} },
+      checks: passingChecks((id) => id === 'checked'),
     },
     { elements, islands: count, outer: { topology: 'butterfly', ...same }, leaseMs: 20_000 },
   );
@@ -147,8 +148,7 @@ it('an island under verification must upload to the coordinator', async () => {
   await begin(3, { checked: 1, reached: 2 });
   await islands[0]!.until(() => islands[0]!.merged.has(1));
   expect(reaches()).toEqual(['island-0', 'island-2']);
-  // It sends no work commitment here, so its update is left out.
-  expect(farthest(islands[0]!.merged.get(1)!, mean([0, 2]))).toBeLessThan(1e-6);
+  expect(farthest(islands[0]!.merged.get(1)!, mean([0, 1, 2]))).toBeLessThan(1e-6);
 });
 
 it('an island that dies after its offer loses only its own share, and is not awaited', async () => {

@@ -98,12 +98,12 @@ it.each([
   expect(await run.store.pinned('optimizer')).toBeUndefined();
 });
 
-it('an island of an earlier version takes over without the state, and the host is told', async () => {
+it('an island without hand-over takes over without the state, and the host is told', async () => {
   (await withStoredState()).say({ kind: 'leaving', reason: 'done' });
   const next = await ready('barn', []);
   await next.hears('start');
   expect(next.told.map(({ kind }) => kind)).not.toContain('load-optimizer');
-  expect(notices).toContainEqual(expect.stringMatching(/^barn continues without .* earlier version/));
+  expect(notices).toContainEqual(expect.stringMatching(/^barn continues without .* Python island/));
   await run.server.handOver!.relieve('barn');
 });
 

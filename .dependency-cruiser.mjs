@@ -49,6 +49,7 @@ export const ALLOWED_IMPORTS = {
   'engine-choice': SUPPORT,
   'run-folder': SUPPORT,
   listener: [...BASE, 'net', 'run-folder'],
+  migrations: [...BASE, 'coordinator', 'run-folder'],
   relay: [...SUPPORT, 'listener'],
   run: RUN_PARTS,
   launch: [...RUN_PARTS, 'run'],
@@ -64,7 +65,7 @@ export const ALLOWED_IMPORTS = {
 const layers = Object.entries(ALLOWED_IMPORTS).map(([folder, allowed]) => ({
   name: `imports-of-${folder}`,
   from: { path: `^src/${folder}/` },
-  to: { path: '^(src/[^/]+/|bench/|test/)', pathNot: `^src/(${[folder, ...allowed].join('|')})/` },
+  to: { path: '^(src/[^/]+/|bench/|test/)', pathNot: `^src/(${[folder, 'migrations', ...allowed].join('|')})/` },
 }));
 
 const rules = [
@@ -103,6 +104,22 @@ const rules = [
     name: 'fault-handling-has-one-entry-point',
     from: { path: '^src/', pathNot: '^src/coordinator/core/(faults/|events\\.ts$)' },
     to: { path: '^src/coordinator/core/faults/', pathNot: '/faults/(index|state)\\.ts$' },
+  },
+  {
+    name: 'history-lives-in-migrations',
+    comment: 'Only the functions that open stored data convert it.',
+    from: {
+      pathNot: [
+        'src/migrations/',
+        'src/config/run-file.ts',
+        'src/config/written-keys.ts',
+        'src/coordinator/store/sql-store.ts',
+        'src/run/views/ended-run.ts',
+        'src/host/failover/presence.ts',
+        'src/host/failover/tables.ts',
+      ].map((file) => `^${file}`),
+    },
+    to: { path: '^src/migrations/' },
   },
   {
     name: 'sun-is-standalone',

@@ -54,9 +54,15 @@ const RUNTIME_FOLDERS = [path.join(ROOT, '.runtime', PLATFORM), path.join(CACHE_
 const LIBRARY_HINT = process.platform === 'linux' ? ', which needs glibc 2.28 and libatomic' : '';
 const DOWNLOAD_TIMEOUT_MS = 30 * 60_000;
 
-/** The path of Node 26 or later, or undefined. */
+/** Whether this is Node 26.10 or later. Node 26.0 silently drops all but the first frame of a Zstandard file. */
+export function isSupportedNode() {
+  const [major, minor] = process.versions.node.split('.').map(Number);
+  return major > 26 || (major === 26 && minor >= 10);
+}
+
+/** The path of Node 26.10 or later, or undefined. */
 export function findNode() {
-  if (Number(process.versions.node.split('.')[0]) >= 26) return process.execPath;
+  if (isSupportedNode()) return process.execPath;
   return [path.join(ROOT, 'node_modules/node'), ...RUNTIME_FOLDERS.map((folder) => path.join(folder, NODE_FOLDER))]
     .map((folder) => path.join(folder, NODE_BINARY))
     .find(existsSync);

@@ -10,6 +10,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { become } from '../bin/become.mjs';
+import { isSupportedNode } from '../bin/runtime.mjs';
 import { isWebCurrent } from './build/build-web.mjs';
 import { installSubset } from './build/install-subset.mjs';
 
@@ -57,9 +58,9 @@ function install() {
 function packagedNode() {
   const packaged = path.join(modules, 'node', 'bin', process.platform === 'win32' ? 'node.exe' : 'node');
   if (existsSync(packaged)) return packaged;
-  if (Number(process.versions.node.split('.')[0]) >= 26) return process.execPath;
+  if (isSupportedNode()) return process.execPath;
   process.stderr.write(
-    'error: Node 26 is required, but the `node` package did not install it. Delete node_modules and run this again.\n',
+    'error: Node 26.10 is required, but the `node` package did not install it. Delete node_modules and run this again.\n',
   );
   process.exit(1);
 }

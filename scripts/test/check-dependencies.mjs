@@ -62,7 +62,10 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
       .filter((folder) => !Object.hasOwn(ALLOWED_IMPORTS, folder))
       .map((folder) => `src/${folder} is missing from ALLOWED_IMPORTS in .dependency-cruiser.mjs`),
     ...output.summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} → ${to}`),
-    ...folderCycles(imports).map((cycle) => `folders import each other:\n  ${cycle.join('\n  ')}`),
+    // A migration imports the types of the code that calls it.
+    ...folderCycles(imports.filter(([from]) => !from.startsWith('src/migrations/'))).map(
+      (cycle) => `folders import each other:\n  ${cycle.join('\n  ')}`,
+    ),
   ];
   console.log(problems.join('\n') || `${modules.length} modules and ${imports.length} imports follow the rules.`);
   process.exitCode = problems.length === 0 ? 0 : 1;

@@ -6,7 +6,7 @@
  */
 export const ISOLATED: readonly string[] = [
   'test/{api/plugins,e2e/hosts,install/intel-mac,pytorch/engine}.test.ts',
-  'test/{net/connection-guard,util/scratch-folder,host/inference/model-runner,run/verification/round-recomputer}.test.ts',
+  'test/{net/connection-guard,util/scratch-folder,host/inference/model-runner}.test.ts',
 ];
 
 /** Tests of whole commands. Their workers keep warm processes for the next file (test/e2e/processes.ts). */

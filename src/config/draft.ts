@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { isMixture } from '../protocol/run-file/mixture.ts';
 import type { Job, RunFile } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
+import { FORMATS } from '../util/stored-formats.ts';
 import type { Facts } from './defaults/facts.ts';
 import { isFineTune } from './defaults/fine-tune-defaults.ts';
 import { isMapping, type Mapping } from './defaults/table-defaults.ts';
@@ -15,7 +16,7 @@ import { resolve, SETTINGS, valueAt, withValue } from './resolve.ts';
 
 /** The settings in a run file or a job, by dotted key. */
 function settingsIn(run: unknown): Mapping {
-  const entries = [...SETTINGS, 'data.packing', 'data.heldOut'].flatMap((key) => {
+  const entries = ['format', ...SETTINGS, 'data.packing', 'data.heldOut'].flatMap((key) => {
     const value = valueAt(run, key);
     return isMapping(value) ? Object.entries(value).map(([name, each]) => [`${key}.${name}`, each]) : [[key, value]];
   });
@@ -74,6 +75,7 @@ export function writtenOf(job: Job, inspected = job): Mapping {
   const now = settingsIn(job);
   const { written = now, resolved = now } = job.draft ?? {};
   const edits = Object.keys({ ...resolved, ...now }).filter((key) => !isDeepStrictEqual(now[key], resolved[key]));
-  if (edits.length > 0 && !awaitsData(job)) return withSettings(inspected, now);
+  if (job.draft === undefined || (edits.length > 0 && !awaitsData(job)))
+    return withSettings(inspected, { format: FORMATS.runFile, ...now });
   return withSettings(inspected, { ...written, ...Object.fromEntries(edits.map((key) => [key, now[key]])) });
 }

@@ -2,9 +2,9 @@
 
 import { refusalsOf } from '../combinations/lookup.ts';
 import type { Job, RunFile } from '../protocol/run-file/run-file.ts';
+import { isResolved } from '../protocol/run-file/run-file.ts';
 import { MAX_COMPLETE_SITES } from '../protocol/secure-sum.ts';
 import { because, type Choices } from './defaults/choice.ts';
-import { isStored } from './defaults/outer-defaults.ts';
 import { samplingLimits, secureRules } from './site-limits.ts';
 
 /** Up to this many sites, the default committee is all of them. */
@@ -12,7 +12,7 @@ const COMMITTEE = 10;
 
 /** A user's own loop is left out: the host knows neither the weight of its sites nor the range of their updates. */
 export const mayMask = (file: RunFile): boolean =>
-  file.data?.private === true && file.model.architecture !== 'external' && !isStored(file);
+  file.data?.private === true && file.model.architecture !== 'external' && !isResolved(file);
 
 export const worksMasked = (job: Job): boolean =>
   refusalsOf(job).length === 0 && ![...secureRules(job), ...samplingLimits(job)].some(({ broken }) => broken);
@@ -21,5 +21,5 @@ export function committeeDefaults(file: RunFile): Choices {
   const { islands, outer } = file;
   const isNeeded = outer.secureAggregation !== undefined && islands > COMMITTEE && islands <= MAX_COMPLETE_SITES;
   const reason = 'a host could choose a smaller committee that colludes with it';
-  return [isNeeded && !isStored(file) && because(reason, 'outer.secureAggregation', { committee: 'all' })];
+  return [isNeeded && !isResolved(file) && because(reason, 'outer.secureAggregation', { committee: 'all' })];
 }

@@ -58,6 +58,8 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
   return resolveKeys(written, facts);
 }
 
+const asJob = ({ format: _, ...file }: RunFile): Job => jobSchema.parse(file);
+
 function resolveKeys(written: Mapping, facts: Facts): Resolved {
   let given = withKindDefaults(written);
   const parsed = withConstants.parse(given);
@@ -93,12 +95,12 @@ function resolveKeys(written: Mapping, facts: Facts): Resolved {
   const inner = innerDefaults(file, merging, facts);
   choose([...merging.choices, ...inner]);
   choose(scheduleInSteps(file), {});
-  choose(validationDefaults(file, jobSchema.parse(file), merging, facts));
+  choose(validationDefaults(file, asJob(file), merging, facts));
   choose(intervalsInMerges(file), {});
   if (facts.data !== undefined && !assignsWork(file as Job))
     choose([because('islands with fixed shards cannot share their steps', 'stop', { totalSteps: undefined })], {});
 
-  const job = jobSchema.parse(file);
+  const job = asJob(file);
   const keys = SETTINGS.flatMap((key) =>
     isMapping(job[key]) ? Object.keys(job[key]).map((name) => `${key}.${name}`) : key,
   );

@@ -2,6 +2,7 @@ import path from 'node:path';
 import { stringify } from 'yaml';
 import { ListForScalarError, parseYaml, type YamlText, yamlTextOf } from '../formats/yaml-document.ts';
 import { placeOfModel, resolveModelName } from '../hub/model.ts';
+import { upgradeRunFile } from '../migrations/run-file.ts';
 import { isLanguage } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
@@ -9,7 +10,7 @@ import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
-import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
+import { isResolved, type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { orUndefined } from '../util/attempt.ts';
@@ -17,10 +18,10 @@ import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { withHint } from '../util/located-error.ts';
 import { parsedFile } from '../util/parsed-files.ts';
+import { FORMATS } from '../util/stored-formats.ts';
 import type { Facts } from './defaults/facts.ts';
 import { isFineTune } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
-import { isStored } from './defaults/outer-defaults.ts';
 import { awaitsData, draftOf, withoutDraft, writtenOf } from './draft.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { withAnyRules, withKindDefaults } from './resolve.ts';
@@ -34,8 +35,9 @@ import { refuseTruncated, withEndMarker } from './truncated-run-file.ts';
  */
 export function questionJob(file: RunFile, question: Question, name: string): Job {
   const rounds = STRATEGIES.fedavg({ islands: file.islands, steps: 1, inner: 'sgd' });
+  const { format: _, ...keys } = file;
   return jobSchema.parse({
-    ...file,
+    ...keys,
     name: file.name ?? name,
     model: { architecture: 'question' },
     data: { private: true },
@@ -180,7 +182,7 @@ function resolveWritten({ defaultName, document, parsed }: WrittenRun, folder: s
     { ...(document as object), ...more },
     baseFactsOf(parsed, folder),
   );
-  return isStored(parsed) && isComplete(parsed) ? withoutDraft(job) : job;
+  return isResolved(parsed) && isComplete(parsed) ? withoutDraft(job) : job;
 }
 
 /** The same run with another number of islands, or with a base model that has been downloaded since it was loaded. */
@@ -241,7 +243,7 @@ export function parseRunFile(
       explainUnknown: (path, value) =>
         path.join('.') === 'data.phases' ? PHASES_ADVICE : foreignKeyAdvice(path, value),
       noteOn: foreignKeyNote,
-      withDefaults: (document) => withKindDefaults(expand(refuseSweep(document, file))),
+      withDefaults: (document) => withKindDefaults(expand(upgradeRunFile(refuseSweep(document, file), file))),
     });
   try {
     return parse(schema);
@@ -292,7 +294,7 @@ export function writeRunFile(job: Job): string {
   const kind = runKindOf(job);
   if (kind.name === 'analytics') return stringify(questionFile(kind.job));
   if (awaitsData(job)) return stringify(writtenOf(job));
-  const file = writtenOf(withoutDraft(job));
+  const file = { format: FORMATS.runFile, ...writtenOf(withoutDraft(job)) };
   return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
 }
 

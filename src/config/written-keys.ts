@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { parseYaml, type YamlText } from '../formats/yaml-document.ts';
+import { upgradeRunFile } from '../migrations/run-file.ts';
 import { aliasesOf } from '../util/aliases.ts';
-import { isStored } from './defaults/outer-defaults.ts';
 import { isMapping, type Mapping } from './defaults/table-defaults.ts';
 import { keyLabel } from './key-names.ts';
 import { runFileSchema } from './run-file.ts';
@@ -48,9 +48,9 @@ const WITHOUT_DEFAULT = /^(market\.|tasks$|stop\.(tokens|loss|patience)$|outer\.
  * `loadRunFile`) also lists every default, so only the values that cannot be defaults count there.
  */
 export function writtenKeys(source: string | YamlText): ReadonlyMap<string, unknown> {
-  const document = documentIn(source);
+  const document = upgradeRunFile(documentIn(source), ANY_RUN_FILE.file);
   const written = new Map(leavesOf(document));
-  const isResolved = isStored({ inner: Object(document.inner), outer: Object(document.outer) });
+  const isResolved = document.format !== undefined;
   if (!isResolved && !GENERATED_MARKS.every((key) => written.has(key))) return written;
   const defaults = new Map(leavesOf(runFileSchema.parse({ data: 'text' })));
   const isChosen = ([key, value]: readonly [string, unknown]): boolean =>

@@ -7,7 +7,6 @@ import { islandOf } from './core/membership/roster.ts';
 import { applyMerge } from './core/merge/apply-merge.ts';
 import { keysOf } from './core/persistent-map.ts';
 import { type RunSettings, type RunState, trainedMsOf } from './core/state.ts';
-import { upgradeState } from './core/state-upgrade.ts';
 import { Transition } from './core/transition.ts';
 import { MERGE_FEATURES, transition } from './state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent, Merge, MergeRecord } from './store/run-store.ts';
@@ -49,7 +48,7 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
   if (first === undefined) return undefined;
   const recorded = Map.groupBy(merges, ({ seq }) => seq);
   const lastRecordedSeq = merges.at(-1)?.seq ?? 0;
-  let state = checkpoint === undefined ? initialState(first.settings) : upgradeState(checkpoint.state);
+  let state = checkpoint === undefined ? initialState(first.settings) : checkpoint.state;
   let seq = checkpoint?.seq ?? 0;
   let trainedMs = state.trainedMs;
   let complete: string | null = null;
@@ -79,8 +78,9 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
     }
     const decided = mergesOf(outcome);
     for (const [i, merge] of own.entries()) {
-      const rates = decided[i]?.rates;
-      done.push(rates === undefined ? merge : { ...merge, rates });
+      const used = merge.what?.rates;
+      const rates = used === undefined ? decided[i]?.rates : used;
+      done.push(rates == null ? merge : { ...merge, rates });
     }
     if (outcome.effects.some(({ kind }) => kind === 'settle')) settledAfter.push(done.length);
     records.push(
@@ -178,7 +178,7 @@ export function applyRecord(
   if (before?.version !== version - 1)
     throw inconsistent(fragment, version, `the previous version is ${before?.version}`);
   const tx = new Transition(MERGE_FEATURES, settings, state, nowMs);
-  const { contributions, isCopy: _, log: _log, ...steps } = what;
+  const { contributions, isCopy: _, log: _log, rates: _rates, ...steps } = what;
   for (const { island, key, round } of contributions) {
     // The record may name an island that this version would have rejected. Its round still counts as merged.
     if (islandOf(tx.state.islands, island) === undefined) {

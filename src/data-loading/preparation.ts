@@ -10,6 +10,7 @@ import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
+import { FORMATS } from '../util/stored-formats.ts';
 import type { ClassifierPreparation } from './classifier-data.ts';
 import type { ImagePreparation } from './image-data.ts';
 
@@ -52,6 +53,10 @@ export type Preparation =
     }
   | ImagePreparation
   | ClassifierPreparation;
+
+/** The content of `preparation.json`. Its number is `fileFormat`, because images have a `format`. */
+export const preparationFileText = (preparation: object): string =>
+  `${JSON.stringify({ fileFormat: FORMATS.preparation, ...preparation }, null, 2)}\n`;
 
 /** The size of the training text: in tokens if it is packed, and otherwise in records or pairs. */
 export interface EpochSize {

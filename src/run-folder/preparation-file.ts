@@ -1,8 +1,10 @@
 import path from 'node:path';
 import { z } from 'zod';
 import type { Preparation } from '../data-loading/preparation.ts';
+import { preparationFileText } from '../data-loading/preparation.ts';
 import type { UploadFile } from '../hub/upload.ts';
 import { readRecord, withFields } from '../util/json-file.ts';
+import { requireKnownFormat } from '../util/stored-formats.ts';
 
 /** `preparation.json`: how a run turns its data into model inputs. A text run's file lacks the tokenizer. */
 
@@ -42,8 +44,15 @@ const preparationSchema = withFields<Preparation>(
 );
 
 /** @returns undefined for external models and the text runs of early versions @throws DamagedFileError */
-export const readPreparationFile = (folder: string, remedy?: string): Preparation | undefined =>
-  readRecord(path.join(folder, 'preparation.json'), preparationSchema, remedy);
+export function readPreparationFile(folder: string, remedy?: string): Preparation | undefined {
+  const file = path.join(folder, 'preparation.json');
+  const withoutNumber = (json: unknown): unknown => {
+    const { fileFormat, ...preparation } = Object(json);
+    requireKnownFormat('preparation', fileFormat, file);
+    return preparation;
+  };
+  return readRecord(file, z.preprocess(withoutNumber, preparationSchema), remedy);
+}
 
 /** Only a resume needs these. With them, a recipient who knows the other records could confirm a guess of one. */
 const DATA_HASHES: ReadonlySet<string> = new Set(['trainingSha256', 'validationSha256', 'listing']);
@@ -52,5 +61,8 @@ const DATA_HASHES: ReadonlySet<string> = new Set(['trainingSha256', 'validationS
 export function withoutDataHashes(file: UploadFile): UploadFile {
   if (file.name !== 'preparation.json' || !('file' in file)) return file;
   const omit = (key: string, value: unknown): unknown => (DATA_HASHES.has(key) ? undefined : value);
-  return { name: file.name, text: `${JSON.stringify(readPreparationFile(path.dirname(file.file)), omit, 2)}\n` };
+  return {
+    name: file.name,
+    text: preparationFileText(JSON.parse(JSON.stringify(readPreparationFile(path.dirname(file.file)), omit))),
+  };
 }

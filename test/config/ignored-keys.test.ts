@@ -16,7 +16,7 @@ const warningsOf = (source: string, facts?: RunFacts) => ignoredKeyWarnings(sour
  * by a rule for its whole section. Check a new key against every kind of run before adding it.
  */
 const REVIEWED: Readonly<Record<string, string>> = {
-  '': 'name islands',
+  '': 'format name islands',
   question: 'columns minSites minCount differentialPrivacy.epsilon differentialPrivacy.delta',
   'question.columns.*': 'range mean deviation bins quantiles categories',
   model: `layers width heads keyValueHeads hiddenWidth tied ropeTheta normEpsilon hidden task stages personal base

@@ -151,3 +151,11 @@ describe('merge records', () => {
     );
   });
 });
+
+it('replays a merge with the outer rates in its record, whatever the rule gives today', () => {
+  const history = logOf(1);
+  const rates = { rate: 0.123, momentum: 0.456 };
+  const merges = history.merges.map((merge) => ({ ...merge, what: { ...merge.what!, rates } }));
+  expect(history.merges[0]!.what).toHaveProperty('rates');
+  expect(recover({ ...history, merges })!.merges.map((merge) => merge.rates)).toEqual(merges.map(() => rates));
+});

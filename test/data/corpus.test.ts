@@ -83,13 +83,13 @@ describe('reading a corpus', () => {
     [
       'invalid UTF-8',
       () => file('latin.txt', Uint8Array.of(0x63, 0x61, 0x66, 0xe9)),
-      /latin\.txt is not UTF-8: it looks like Latin-1\..*iconv -f LATIN1 -t UTF-8/,
+      /latin\.txt is not UTF-8: it looks like WINDOWS-1252\..*iconv -f WINDOWS-1252 -t UTF-8/,
     ],
     [
       'Windows-1252, even late in the file',
       () =>
         file('windows.txt', Buffer.concat([Buffer.from('plain text\n'.repeat(200_000)), Buffer.of(0x93, 0x61, 0x94)])),
-      /windows\.txt is not UTF-8: it looks like Windows-1252, from byte \d{7} on/,
+      /windows\.txt is not UTF-8: it looks like WINDOWS-1252, from byte \d{7} on/,
     ],
     [
       'UTF-16 with a byte order mark',
@@ -105,7 +105,7 @@ describe('reading a corpus', () => {
     [
       'UTF-32',
       () => file('utf32.txt', Buffer.from([0xff, 0xfe, 0, 0, 0x61, 0, 0, 0])),
-      /looks like UTF-32\..*iconv -f UTF-32 /,
+      /looks like UTF-32LE\..*iconv -f UTF-32LE /,
     ],
     ['a JSON array', () => file('list.json', '[{"text": "a"}]'), /list\.json:1 is not a JSON object.*older Heliotrope/],
   ])('still refuses %s in a run that began with version 1 of the reader', (_, make, message) => {

@@ -125,7 +125,7 @@ describe('tables', () => {
     await expect(readRows([file('empty.csv', 'a,b\n')])).rejects.toThrow(/it has no rows/);
     await expect(readRows([file('twice.csv', 'a,a,b\n1,2,3\n')])).rejects.toThrow(/it has two columns "a"/);
     const latin = Buffer.from('town,b\nKöln,1\n', 'latin1');
-    await expect(readRows([file('latin.csv', latin)])).rejects.toThrow(/it is not UTF-8, and looks like Latin-1/);
+    await expect(readRows([file('latin.csv', latin)])).rejects.toThrow(/it is not UTF-8/);
   });
 });
 

@@ -74,6 +74,11 @@ describe('compressed corpora', () => {
     expect(await textsOf([make()])).toEqual(documents);
   });
 
+  it('are refused if a later Zstandard frame is damaged', async () => {
+    const damaged = file('d.jsonl.zst', Buffer.concat([CHECKED(lines), CHECKED(lines).subarray(1)]));
+    await expect(textsOf([damaged])).rejects.toThrow(damaged);
+  });
+
   it('of plain text are read as one text each', async () => {
     const places = [file('b.txt.gz', gzipSync('a text\nin two lines')), file('c.md.zst', zstdCompressSync('another'))];
     expect(await textsOf(places)).toEqual(['a text\nin two lines', 'another']);

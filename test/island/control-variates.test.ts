@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Batch } from '../../src/data/batches.ts';
-import { ControlVariates } from '../../src/island/trainer/control-variates.ts';
+import { ControlVariates } from '../../src/island/features/scaffold/control-variates.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { MlpConfig } from '../../src/ml/models/mlp.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';

@@ -7,7 +7,6 @@ import { islandTotals } from '../../src/coordinator/core/feature-state/energy-st
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import { islandOf } from '../../src/coordinator/core/membership/roster.ts';
 import type { RunState } from '../../src/coordinator/core/state.ts';
-import { upgradeState } from '../../src/coordinator/core/state-upgrade.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import {
   type EnergyInterval,
@@ -19,6 +18,7 @@ import {
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
 import { EnergyReporter } from '../../src/island/features/energy/feature.ts';
+import { upgradeSnapshot } from '../../src/migrations/run-state.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
@@ -187,7 +187,7 @@ class HomeAndHost {
   /** Kills the coordinator and restarts it from its snapshot. */
   killHost(): void {
     this.cut();
-    this.#state = upgradeState(JSON.parse(JSON.stringify(this.#state)) as RunState);
+    this.#state = upgradeSnapshot(JSON.parse(JSON.stringify(this.#state)) as RunState);
     this.#take({ kind: 'recovered', trainedMs: 0 });
   }
 

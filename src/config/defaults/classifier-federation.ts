@@ -3,11 +3,12 @@
  * is outvoted, and nothing is learned. With plain SGD, the mean update is the gradient of the pooled data, and the host's
  * Adam trains as one machine would (FedAdam; docs/results/classifiers.md).
  */
+
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { RunFile } from '../../protocol/run-file/run-file.ts';
+import { isResolved } from '../../protocol/run-file/run-file.ts';
 import { because, type Choices } from './choice.ts';
 import { classifierRate, trainsClassifier } from './classifier-defaults.ts';
-import { isStored } from './outer-defaults.ts';
 import { ownSetting } from './round-features.ts';
 
 /** Each merge is one step of Adam. */
@@ -28,7 +29,7 @@ function ownRuleOf(file: RunFile): string | undefined {
 
 /** @param file with its length */
 export function classifierFederationDefaults(file: RunFile): Choices {
-  if (!trainsClassifier(file) || file.data?.private !== true || isStored(file)) return [];
+  if (!trainsClassifier(file) || file.data?.private !== true || isResolved(file)) return [];
   const own = ownRuleOf(file);
   if (own !== undefined) {
     const remedy = file.inner.rate === undefined ? '' : " To change FedAdam's rate, set outer.learningRate instead.";

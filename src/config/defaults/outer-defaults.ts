@@ -1,4 +1,5 @@
 /** The `outer` section: the strategy's preset, adjusted to the run. */
+
 import { fineTuneRates, GAIN_EXPONENT, TARGET_ROUNDS } from '../../outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../outer/sampling.ts';
 import { isPlainRounds, type OuterSettings, roundsIn } from '../../outer/settings.ts';
@@ -8,6 +9,7 @@ import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import type { RunFile } from '../../protocol/run-file/run-file.ts';
+import { isResolved } from '../../protocol/run-file/run-file.ts';
 import { because, type Choice, type Choices } from './choice.ts';
 import { minLoneRound } from './classifier-defaults.ts';
 import type { Facts } from './facts.ts';
@@ -28,15 +30,8 @@ export interface Merging {
   readonly hasOwnStep: boolean;
   /** Whether this is a new fine-tune with elastic merges, whose islands are assigned their work. */
   readonly sharesFineTune: boolean;
-  readonly isStored: boolean;
+  readonly isResolved: boolean;
 }
-
-/**
- * Whether this is the run.yaml of a run that has begun. No author sets all these keys, as their optimizers exclude each
- * other. Such a file lacks the features that are newer than its release, and they stay off.
- */
-export const isStored = ({ inner, outer }: Pick<RunFile, 'inner' | 'outer'>): boolean =>
-  ![inner.muonMomentum, inner.sgdMomentum, outer.momentumPeriod, outer.adaptivity].includes(undefined);
 
 const outer = (reason: string, values: object): Choice => because(reason, 'outer', values);
 
@@ -62,7 +57,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const preset = { ...presetFor(innerSteps), innerSteps: usualSteps };
   const planned = { ...preset, ...given } as OuterSettings;
   const rounds = roundsIn(stop.steps, planned);
-  const features = roundFeatures(file, preset, rule, facts.data !== undefined && !facts.hasBegun, isStored(file));
+  const features = roundFeatures(file, preset, rule, facts.data !== undefined && !facts.hasBegun, isResolved(file));
   const optimizer = elasticFineTuneOf(file, { ...given, elastic: features.hasElasticRates }, file.inner.optimizer!);
   const isLone = isAuto && isFineTune(file) && islands === 1;
   const step = isLone || (isAuto && optimizer) ? fineTuneRates(optimizer ?? 'adamw', islands) : undefined;
@@ -125,8 +120,8 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
     twoBits,
     hasShortRounds: twoBits && innerSteps === byLength && byLength < chooseSettings(shapeOf(file)).innerSteps,
     hasOwnStep: ownSetting(file, { ...preset, ...step }, STEP_KEYS) !== undefined,
-    sharesFineTune: isAuto && optimizer !== undefined && features.assignsWork && !isStored(file),
-    isStored: isStored(file),
+    sharesFineTune: isAuto && optimizer !== undefined && features.assignsWork && !isResolved(file),
+    isResolved: isResolved(file),
   };
 }
 
@@ -193,7 +188,7 @@ function ruleOf(file: RunFile, { twoBits = true }: Facts): Rule {
   const isSmall = twoBits && isConfirmed && model.tied !== false;
   const isNew = (model.architecture === 'llama' || model.architecture === 'gpt2') && model.base === undefined;
   const isMuon = inner.optimizer === 'muon' && inner.differentialPrivacy === undefined;
-  if (!isNew || !isMuon || strategy !== 'auto' || isStored(file)) return { isTuned: false, isSmall };
+  if (!isNew || !isMuon || strategy !== 'auto' || isResolved(file)) return { isTuned: false, isSmall };
   const keys = Object.keys(given).filter((key) => !TWO_BIT_COMPATIBLE_KEYS.has(key));
   const settingBeside = (gainExponent: number | undefined): string | undefined => {
     const usual = { errorFeedback: true, ...chooseSettings({ ...shapeOf(file), twoBits: isSmall, gainExponent }) };

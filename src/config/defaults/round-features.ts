@@ -77,7 +77,7 @@ export function roundFeatures(
   preset: OuterSettings,
   rule: { readonly isTuned: boolean; readonly isSmall: boolean; readonly obstacle?: Obstacle },
   assignsData: boolean,
-  isStored: boolean,
+  isResolved: boolean,
 ): RoundFeatures {
   const { outer, stop, islands } = file;
   const run = { ...file, outer: { ...preset, ...outer } } as Job;
@@ -100,7 +100,7 @@ export function roundFeatures(
     obstacle(file.rl && 'rl', 'all islands must hold the same policy', true) ??
     obstacle(file.data?.private && !isExternal(file) && 'data.private', 'each site trains on its own data', true);
   const general =
-    obstacle(isStored && 'the settings of a stored run', 'it keeps the features that it began with', true) ??
+    obstacle(isResolved && 'the settings of a stored run', 'it keeps the features that it began with', true) ??
     kind ??
     obstacle(outer.strategy !== 'auto' && `outer.strategy ${outer.strategy}`, 'a preset keeps its own rounds') ??
     conflictOf('measured-schedule', run) ??

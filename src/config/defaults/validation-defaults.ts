@@ -91,7 +91,7 @@ export function fineTunePace(file: RunFile, innerSteps: number, facts: Facts) {
 export function validationDefaults(
   file: RunFile,
   job: Job,
-  { hasShortRounds, isStored }: { readonly hasShortRounds: boolean; readonly isStored: boolean },
+  { hasShortRounds, isResolved }: { readonly hasShortRounds: boolean; readonly isResolved: boolean },
   facts: Facts,
 ): Choices {
   const { outer } = job;
@@ -100,7 +100,7 @@ export function validationDefaults(
   const intervalsOf = (section: 'evaluation' | 'checkpoints', everyMerges: number, reason: string): Choices => [
     because(reason, section, { everyMerges }),
     outer.schedule === 'measured' &&
-      !isStored &&
+      !isResolved &&
       !isOwn(file[section].everyMerges, everyMerges) &&
       because('a measured schedule keeps this cost small', section, { maxTimeShare: DEFAULT_TIME_SHARES[section] }),
   ];

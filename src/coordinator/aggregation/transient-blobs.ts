@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Limiter } from '../../util/limiter.ts';
+import pLimit from 'p-limit';
 import type { BlobStore } from '../store/blobs.ts';
 import { inLanes, type Turns } from './turns.ts';
 
@@ -17,7 +17,7 @@ export const deleteBlobs = (blobs: Pick<BlobStore, 'delete'>, names: readonly st
 export class TransientBlobs {
   readonly #blobs: BlobStore | undefined;
   readonly #turns: Turns;
-  readonly #limiter = new Limiter(MAX_DELETIONS);
+  readonly #limiter = pLimit(MAX_DELETIONS);
   readonly #deleting = new Set<Promise<unknown>>();
   readonly #holders = new Map<string, number>();
 
@@ -28,12 +28,12 @@ export class TransientBlobs {
 
   /** @param blob a name that no other payload can have */
   delete(blob: string): void {
-    this.#track(this.#limiter.run(() => this.#blobs!.delete(blob)));
+    this.#track(this.#limiter(() => this.#blobs!.delete(blob)));
   }
 
   /** Deletes an island's upload of `BlobStore.transfers`. */
   deleteUpload(name: string): void {
-    this.#track(this.#limiter.run(() => this.#blobs!.transfers!.deleteUpload(name)));
+    this.#track(this.#limiter(() => this.#blobs!.transfers!.deleteUpload(name)));
   }
 
   /**
@@ -50,7 +50,7 @@ export class TransientBlobs {
       if (left > 0) return void this.#holders.set(blob, left);
       this.#holders.delete(blob);
       const unlessHeld = async (): Promise<void> => (this.#holders.has(blob) ? undefined : this.#blobs!.delete(blob));
-      this.#track(this.#turns.shared(() => this.#limiter.run(unlessHeld)));
+      this.#track(this.#turns.shared(() => this.#limiter(unlessHeld)));
     };
   }
 

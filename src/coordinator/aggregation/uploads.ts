@@ -1,9 +1,9 @@
+import pLimit, { type LimitFunction } from 'p-limit';
 import { malformed } from '../../outer/codecs/codec.ts';
 import { cutNumbers, encodedBytes } from '../../outer/codecs/numbers.ts';
 import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { freeIfUnshared } from '../../util/floats.ts';
-import { Limiter } from '../../util/limiter.ts';
 import { requireCodec } from './accepted-codecs.ts';
 import type { UpdateNorm } from './aggregation.ts';
 import type { Encoding, TakenSlice, TakeRequest } from './slice-calls.ts';
@@ -70,14 +70,14 @@ export class Uploads {
   /** By fragment: the size of the open and pending uploads. */
   readonly #bytes: number[];
   /** Bounds the slices that a worker holds while the store is slow. */
-  readonly #limiters: ReadonlyMap<WorkerPlace, Limiter>;
+  readonly #limiters: ReadonlyMap<WorkerPlace, LimitFunction>;
   #keys = 0;
 
   constructor(options: UploadsOptions) {
     this.#options = options;
     this.#pending = options.map.fragments.map(() => new Map());
     this.#bytes = options.map.fragments.map(() => 0);
-    this.#limiters = new Map(options.map.places.map((place) => [place, new Limiter(() => 2 * place.lanes)]));
+    this.#limiters = new Map(options.map.places.map((place) => [place, pLimit(2 * place.lanes)]));
   }
 
   /** @throws HelioError HELIO-4004 if the run does not accept the codec */
@@ -183,7 +183,10 @@ export class Uploads {
         const source = read();
         return [[{ unit, key, form, codec, source, isHashed, isStored }], 'name' in source ? [] : [source.buffer]];
       });
-    const taken = { ...(await this.#limiters.get(place)!.run(call)), key };
+    const limit = this.#limiters.get(place)!;
+    // A worker reports its threads only once it has connected.
+    limit.concurrency = 2 * place.lanes;
+    const taken = { ...(await limit(call)), key };
     const isOpen = this.#open.has(upload);
     const unused = isOpen ? upload.slices.get(slice) : taken;
     if (isOpen) upload.slices.set(slice, taken);

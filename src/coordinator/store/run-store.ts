@@ -1,3 +1,4 @@
+import type { OuterRates } from '../../outer/strategies.ts';
 import type { Effect, Event } from '../core/events.ts';
 import type { TrainingProgress } from '../core/faults/index.ts';
 import type { ValidatedModel } from '../core/faults/state.ts';
@@ -156,6 +157,8 @@ export interface MergeRecord {
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
+  /** The outer rates that replaced the run's, or null. A record without the field is replayed with today's rule. */
+  readonly rates?: OuterRates | null;
   /** Set if the blob holds the merged parameters instead of the pseudo-gradient. */
   readonly isCopy?: true;
   readonly log?: MergeLog;
@@ -186,7 +189,7 @@ export type Merge = Effect & { readonly kind: 'merge' };
 
 /** Builds the record to commit, from the state after the merge and the content hash of each island's update. */
 export function recordOf(
-  { fragment, contributions }: Merge,
+  { fragment, contributions, rates }: Merge,
   state: RunState,
   sha256Of: (island: string) => string | undefined,
 ): MergeRecord {
@@ -200,5 +203,6 @@ export function recordOf(
     runStep,
     progress,
     nextStep,
+    rates: rates ?? null,
   };
 }

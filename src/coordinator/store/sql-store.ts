@@ -1,10 +1,12 @@
+import { upgradeSnapshot } from '../../migrations/run-state.ts';
+import { migrate } from '../../migrations/store-schema.ts';
 import { HelioError } from '../../util/errors.ts';
+import { FORMATS } from '../../util/stored-formats.ts';
 import type { Event } from '../core/events.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import { type Database, insertRows, type Row, StoreClosedError, type Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { blobsOfMerge, NO_BLOB } from './merge-log.ts';
-import { migrate } from './migrations.ts';
 import {
   indexReceipts,
   insertReceipts,
@@ -411,7 +413,7 @@ async function insertCheckpoint(
       run,
       id,
       seq,
-      JSON.stringify(state),
+      JSON.stringify({ format: FORMATS.runState, ...state }),
       JSON.stringify(blobs),
       committed ? 1 : 0,
       islandsSaved ? 1 : 0,
@@ -477,7 +479,7 @@ async function selectPinned<Id extends keyof Pins>(
 const checkpointOf = (row: Row): Checkpoint => ({
   id: String(row.id),
   seq: Number(row.seq),
-  state: parse<RunState>(row, 'state'),
+  state: upgradeSnapshot(parse(row, 'state')),
   blobs: parse<Record<string, string>>(row, 'blobs'),
   islandsSaved: Number(row.islands_saved) === 1,
   missing: parse<readonly string[]>(row, 'missing'),

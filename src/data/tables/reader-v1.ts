@@ -3,7 +3,6 @@ import { readFileSync } from 'node:fs';
 import { parse } from 'csv-parse/sync';
 import { HelioError } from '../../util/errors.ts';
 import { LocatedError } from '../../util/located-error.ts';
-import { encodingOf } from '../encoding.ts';
 import type { ExampleSet } from '../examples.ts';
 import { parquetRows } from '../parquet.ts';
 import type { Column, TableLayout } from './layout.ts';
@@ -33,11 +32,7 @@ async function readFile(file: string): Promise<readonly Row[]> {
     const bytes = readFileSync(file);
     if (bytes.length > MAX_CSV_BYTES)
       throw unusable(file, `it has ${bytes.length} bytes; use Parquet for tables above 512 MB`);
-    if (!isUtf8(bytes) && !hasUtf16Mark(bytes))
-      throw unusable(
-        file,
-        `it is not UTF-8, and looks like ${encodingOf(bytes.subarray(0, ENCODING_SAMPLE_BYTES), true) ?? 'several encodings'}`,
-      );
+    if (!isUtf8(bytes) && !hasUtf16Mark(bytes)) throw unusable(file, 'it is not UTF-8');
     const columns = (names: string[]): string[] => distinct(names, file);
     const delimiter = ending === 'tsv' ? '\t' : delimiterOf(bytes);
     return parse(bytes, { columns, delimiter, skip_empty_lines: true, trim: true, bom: true }) as Row[];
@@ -46,8 +41,6 @@ async function readFile(file: string): Promise<readonly Row[]> {
     throw unusable(file, error instanceof Error ? error.message.replace(/\.$/, '') : String(error));
   }
 }
-
-const ENCODING_SAMPLE_BYTES = 2 ** 20;
 
 /** The parser reads UTF-16 with a byte order mark. */
 const hasUtf16Mark = (bytes: Uint8Array): boolean => bytes[0] === 0xff && bytes[1] === 0xfe;

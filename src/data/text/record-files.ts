@@ -10,7 +10,6 @@ import { isObject, type JsonObject } from '../record-fields.ts';
 import { columnRecords, MESSAGE_LIST } from './column-json.ts';
 import { compressionOf, isTableFile } from './corpus-files.ts';
 import { csvRecords, type FileRecords, workbookRecords } from './table-records.ts';
-import { zstandardFrames } from './zstandard-frames.ts';
 
 /**
  * Reads a whole file of records into memory: JSON, CSV, a workbook or Parquet, also compressed. RL and tasks read every
@@ -82,13 +81,7 @@ export function readUnpacked(file: string): Uint8Array {
   const bytes = readFileSync(file);
   if (compressionOf(file) === 'gzip') return gunzipSync(bytes, { maxOutputLength: MAX_FILE_BYTES });
   if (compressionOf(file) !== 'Zstandard') return bytes;
-  let left = MAX_FILE_BYTES;
-  const pieces = [...zstandardFrames(file)].map(({ begin, end }) => {
-    const piece = zstdDecompressSync(bytes.subarray(begin, end), { maxOutputLength: left });
-    left -= piece.length;
-    return piece;
-  });
-  return Buffer.concat(pieces);
+  return zstdDecompressSync(bytes, { maxOutputLength: MAX_FILE_BYTES, rejectGarbageAfterEnd: true });
 }
 
 /** The records of a CSV or JSON file. @throws HelioError with the file and line */

@@ -1,7 +1,7 @@
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
+import { binaryFormatOf, detectEncoding } from '../../formats/text-encoding.ts';
 import type { HelioError } from '../../util/errors.ts';
 import { DataError } from '../data-keys.ts';
-import { encodingOf, OTHER_ALPHABET } from '../encoding.ts';
 
 /** A UTF-8 file that is read in pieces at arbitrary offsets, so it may be larger than memory. */
 export interface TextFile {
@@ -32,27 +32,26 @@ export function sizeOf(text: TextFile): number {
       `The corpus file ${text.name} is empty.`,
       ({ paths }) => `Add text to it, or remove it from ${paths}.`,
     );
-  const encoding = encodingOf(readBytes(text, 0, Math.min(bytes, CUT_BYTES)), bytes > CUT_BYTES);
-  if (encoding !== undefined) throw notUtf8(text, encoding, 0);
+  const encoding = formatOf(text, readBytes(text, 0, Math.min(bytes, CUT_BYTES)), bytes > CUT_BYTES);
+  if (encoding !== 'UTF-8') throw notUtf8(text, encoding, 0);
   return bytes;
 }
+
+/** A binary format, or an encoding by its name in `iconv`. @throws HelioError if the bytes are neither */
+const formatOf = ({ name }: TextFile, bytes: Uint8Array, isCut: boolean): string =>
+  binaryFormatOf(bytes) ?? detectEncoding(bytes, { name, code: 'HELIO-1003' }, isCut).toUpperCase();
 
 const notUtf8 = ({ name }: TextFile, encoding: string, at: number): HelioError =>
   new DataError(
     'HELIO-1003',
     `The corpus file ${name} is not UTF-8: it looks like ${encoding}${at > 0 ? `, from byte ${at} on` : ''}.`,
-    CONVERSIONS[encoding] ?? (({ paths }) => `Convert it to UTF-8, or remove it from ${paths}.`),
+    CONVERSIONS[encoding] ??
+      (/^(UTF-[13]|WINDOWS)/.test(encoding)
+        ? `Convert it: iconv -f ${encoding} -t UTF-8 OLD > NEW.`
+        : ({ paths }) => `Convert it to UTF-8, or remove it from ${paths}.`),
   );
 
-function convertFrom(encoding: string): string {
-  return `Convert it: iconv -f ${encoding} -t UTF-8 OLD > NEW.`;
-}
-
 const CONVERSIONS: Readonly<Record<string, string>> = {
-  ...Object.fromEntries(['UTF-16', 'UTF-16LE', 'UTF-16BE', 'UTF-32'].map((each) => [each, convertFrom(each)])),
-  'Latin-1': convertFrom('LATIN1'),
-  'Windows-1252': convertFrom('WINDOWS-1252'),
-  [OTHER_ALPHABET]: convertFrom('ENCODING'),
   gzip: 'Append .gz to its name, as in texts.jsonl.gz.',
   Zstandard: 'Append .zst to its name, as in texts.jsonl.zst.',
   Parquet: 'Change its extension to .parquet.',
@@ -76,7 +75,8 @@ export function* readPieces(
     try {
       piece = decoder.decode(bytes);
     } catch {
-      throw notUtf8(text, encodingOf(bytes, false) ?? 'binary data', at);
+      const encoding = formatOf(text, bytes, false);
+      throw notUtf8(text, encoding === 'UTF-8' ? 'binary data' : encoding, at);
     }
     at = next;
     yield { text: piece, last: at >= end, end: at };

@@ -28,7 +28,6 @@ import { isBeforeV4, isBeforeV5, SINGLE_PRECISION_READER } from './field-names.t
 import { columnsToRead, fieldsOf } from './records.ts';
 import { notText, tableLines } from './table-corpus.ts';
 import type { TextFile } from './text-file.ts';
-import { zstandardFrames } from './zstandard-frames.ts';
 
 /**
  * Compressed corpora (.gz, .zst, .parquet) are decompressed once, as a stream, into plain files, because shards and
@@ -37,11 +36,8 @@ import { zstandardFrames } from './zstandard-frames.ts';
  */
 
 /** @throws Error if the file is not Zstandard, or is truncated */
-export async function* unpackZstandard(file: string): AsyncGenerator<Uint8Array> {
-  for (const { begin, end } of zstandardFrames(file)) {
-    yield* unpackedBy(createReadStream(file, { start: begin, end: end - 1 }), createZstdDecompress());
-  }
-}
+export const unpackZstandard = (file: string): AsyncIterable<Uint8Array> =>
+  unpackedBy(createReadStream(file), createZstdDecompress({ rejectGarbageAfterEnd: true }));
 
 /** The output of a decompressor, including errors of its input. Ending the iteration closes both streams. */
 export function unpackedBy(input: ReadStream, decompressor: Duplex): AsyncIterable<Uint8Array> {

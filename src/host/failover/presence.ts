@@ -1,4 +1,4 @@
-import { SCHEMA_VERSION } from '../../coordinator/store/migrations.ts';
+import { SCHEMA_VERSION } from '../../migrations/store-schema.ts';
 import { HOST_HEARTBEAT_MS, HostFailureDetector, type HostHeartbeat } from './failure-detector.ts';
 import { Statements } from './sql-connection.ts';
 import { type HostInfo, type Peer, peerIn, type SharedRun, type SqlQuery, unfinishedRuns } from './tables.ts';

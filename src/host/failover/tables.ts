@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Row, Value } from '../../coordinator/store/database.ts';
-import { META_TABLE } from '../../coordinator/store/migrations.ts';
+import { META_TABLE } from '../../migrations/store-schema.ts';
 import { type Hosting, hostingSchema } from '../../run-folder/hosting-file.ts';
 import { MAX_STRANDED_RUNS } from './stranded-runs.ts';
 

@@ -7,9 +7,9 @@
 import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
+import pLimit from 'p-limit';
 import { rateLimitKey } from '../../net/address.ts';
 import { addressOfRequest } from '../../net/request-address.ts';
-import { Limiter } from '../../util/limiter.ts';
 
 export interface VisitorLimits {
   /** Lifts the timeout of an unauthenticated connection, without giving its address an island's priority. */
@@ -40,7 +40,7 @@ export class VisitorDownloads {
   readonly #open: string[] = [];
   /** The bytes sent on each connection, at the latest samples at which data waited for the visitor. */
   readonly #backlogs = new Map<Socket, { readonly address: string; readonly sent: readonly number[] }>();
-  readonly #turns = new Limiter(TURN.visitors);
+  readonly #turns = pLimit(TURN.visitors);
   /** The connections that wait for a turn or for the host's bandwidth limit, which is not their fault. */
   readonly #held = new Set<Socket>();
   /** All visitors wait in one queue, so together they get the bandwidth of one island. */
@@ -138,7 +138,7 @@ export class VisitorDownloads {
   /** @returns a turn, which is aborted when its time is over */
   #nextTurn(): Promise<AbortController> {
     return new Promise((resolve) => {
-      void this.#turns.run(async () => {
+      void this.#turns(async () => {
         const turn = new AbortController();
         const timer = setTimeout(() => turn.abort(), TURN.ms);
         resolve(turn);

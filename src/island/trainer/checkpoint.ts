@@ -17,7 +17,7 @@ import { type Floats, filledLike, isStored } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
-import type { Variates } from './control-variates.ts';
+import type { Variates } from '../features/scaffold/control-variates.ts';
 
 /** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
 export interface IslandCheckpointStore {

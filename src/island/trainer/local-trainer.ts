@@ -5,14 +5,12 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Evaluation, StepResult, TrainerState } from '../../ml/training/trainer.ts';
 import { writeKeeping } from '../../ml/training/training-engine.ts';
-import { learningRateAt, learningRateSum } from '../../model-layout/layout.ts';
+import { learningRateAt } from '../../model-layout/layout.ts';
 import { reportOf } from '../../model-metrics/totals.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
-import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { areSameBatches, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
-import { assignsWork, sendsMetrics } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import { sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, isStored, loadFloats, release } from '../../util/floats.ts';
@@ -22,11 +20,11 @@ import type { ExchangeState } from '../core/fragment-exchange.ts';
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
-import { packHandedState } from '../features/hand-over/handed-state.ts';
+import { mayHandOver, packHandedState } from '../features/hand-over/handed-state.ts';
+import { type ControlVariates, variatesFactory } from '../features/scaffold/control-variates.ts';
 import { RetainedSteps } from '../features/verification/retained-steps.ts';
 import { tensorsOf } from './assigned-parameters.ts';
 import { openIntactCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
-import { ControlVariates } from './control-variates.ts';
 import { type PreparedWork, prepareWork, type TrainerPlatform } from './prepare-work.ts';
 import { Staging } from './staging.ts';
 
@@ -70,8 +68,7 @@ export class LocalTrainer implements IslandTrainer {
   async prepare(assignment: Assignment, fragments: readonly Floats[]): Promise<void> {
     for (const [fragment, global] of fragments.entries()) hold(this.#globals, fragment, global);
     this.#work = await prepareWork(assignment, fragments, this.#platform);
-    const { job } = assignment;
-    if (job.outer.strategy === 'scaffold') this.#newVariates = variatesFrom(loadFloats(fragments[0]!), job);
+    this.#newVariates = variatesFactory(assignment.job, fragments[0]!);
     this.#variates = this.#newVariates?.();
   }
 
@@ -237,12 +234,8 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   async optimizerState(): Promise<Uint8Array<ArrayBuffer> | null> {
-    const { trainer, assignment, examples } = this.#ready();
-    const { job } = assignment;
-    const isPrivate = job.data.private || examples !== undefined || job.outer.secureAggregation !== undefined;
-    // Assigned ranges are the host's own data.
-    const isShared = assignsWork(job) && !isPrivate && job.inner.differentialPrivacy === undefined;
-    return isShared ? packHandedState(await trainer.save(), job.stop.steps) : null;
+    const { trainer, assignment } = this.#ready();
+    return mayHandOver(assignment.job) ? packHandedState(await trainer.save(), assignment.job.stop.steps) : null;
   }
 
   adoptOptimizer(state: Uint8Array, ifNewer: boolean): Promise<boolean> {
@@ -391,13 +384,6 @@ export class LocalTrainer implements IslandTrainer {
 /** How far the learning rate schedule is ahead of the island's own count, after this many more steps. */
 const scheduleLeadOf = (assigned: RangePosition | undefined, more: number): number =>
   assigned === undefined ? 0 : (assigned.steps + more) * (assigned.scheduleStride - 1);
-
-const variatesFrom = (start: Float32Array, job: Job) => (): ControlVariates =>
-  new ControlVariates(start, (from, to) => learningRateSum(job, from, to), shareOf(job));
-
-/** Fraction of the islands sampled in each round. */
-const shareOf = ({ outer: { sampling }, islands }: Job): number =>
-  sampling === undefined ? 1 : targetUpdates(sampling, islands) / islands;
 
 /** Resolves to undefined if `promise` takes longer than `ms`. A later rejection surfaces when it is awaited again. */
 async function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {

@@ -1,3 +1,4 @@
+import pLimit, { type LimitFunction } from 'p-limit';
 import { encodedBytes } from '../../outer/codecs/numbers.ts';
 import { type SliceBounds, slicesOf } from '../../outer/slices.ts';
 import type { SendScheduler } from '../../protocol/channel.ts';
@@ -6,7 +7,6 @@ import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.
 import { sliceHash, slicesHash } from '../../protocol/slices.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { Limiter } from '../../util/limiter.ts';
 import type { SlicedUpdate } from '../core/platform.ts';
 import { LINK_OVER } from './extension.ts';
 import type { AssembledSlices, SliceAssembly, SliceSession } from './slice-session.ts';
@@ -102,14 +102,14 @@ interface OpenDownload {
 /** One connection's side of `protocol/slices.ts`: sends each slice once it is encoded, and fetches each once it is merged. */
 export class SliceTransfers {
   readonly #options: SliceTransfersOptions;
-  readonly #lanes: { readonly up: Limiter; readonly down: Limiter };
+  readonly #lanes: { readonly up: LimitFunction; readonly down: LimitFunction };
   readonly #uploads = new Map<string, OpenUpload>();
   readonly #downloads = new Map<number, OpenDownload>();
   readonly #closing = new AbortController();
 
   constructor(options: SliceTransfersOptions) {
     this.#options = options;
-    this.#lanes = { up: new Limiter(options.connections), down: new Limiter(options.connections) };
+    this.#lanes = { up: pLimit(options.connections), down: pLimit(options.connections) };
   }
 
   /** Resolves once the update is sent or cancelled, or the connection is lost. Rejects if encoding fails. */
@@ -125,7 +125,7 @@ export class SliceTransfers {
       await Promise.all(
         slices.map(async (encoding, slice) => {
           const { payload, hash } = await encoding;
-          if (await this.#lanes.up.run(() => this.#put(upload, header, slice, payload, signal)))
+          if (await this.#lanes.up(() => this.#put(upload, header, slice, payload, signal)))
             send({ kind: 'upload-slice', upload: header.upload, slice, hash });
         }),
       );
@@ -222,7 +222,7 @@ export class SliceTransfers {
     const range = bounds[slice]!;
     if (!assembly.has(range, hash)) {
       const bytes = encodedBytes(codec, range.end - range.begin);
-      const payload = await this.#lanes.down.run(() => this.#get(url, bytes, hash, busy));
+      const payload = await this.#lanes.down(() => this.#get(url, bytes, hash, busy));
       if (payload === undefined || this.#closing.signal.aborted) return;
       assembly.add(range, hash, payload);
     }

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { FORMATS } from '../../util/stored-formats.ts';
 import { dataSchema, tokenizerSchema } from './data.ts';
 import { ENDLESS_STEPS, isEndless } from './endless.ts';
 import { innerSchema, resolvedInnerSchema } from './inner.ts';
@@ -319,6 +320,10 @@ const modelOrBase = z
 
 const fileOf = (names?: RuleNames) =>
   z.strictObject({
+    format: z
+      .literal(FORMATS.runFile)
+      .optional()
+      .describe('Written by Heliotrope into a file with all settings resolved. Features that it omits stay off.'),
     ...common,
     model: modelOrBase,
     data: dataSchema.optional(),
@@ -327,6 +332,9 @@ const fileOf = (names?: RuleNames) =>
   });
 type FileSchema = ReturnType<typeof fileOf>;
 export type RunFile = z.output<FileSchema>;
+
+/** Whether a file has all the settings of its run. Features that it does not name stay off. */
+export const isResolved = ({ format }: Pick<RunFile, 'format'>): boolean => format !== undefined;
 
 /** Keys that apply only to training, and conflict with `question`. */
 const TRAINING_KEYS = [

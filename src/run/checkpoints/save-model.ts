@@ -5,7 +5,7 @@ import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { configOf } from '../../data/tokenizer/special-tokens.ts';
 import { loadTokenizer } from '../../data/tokenizer.ts';
 import type { ClassifierPreparation } from '../../data-loading/classifier-data.ts';
-import { readingOf } from '../../data-loading/preparation.ts';
+import { preparationFileText, readingOf } from '../../data-loading/preparation.ts';
 import { targetScalingIn } from '../../data-loading/run-data.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { saveAdapter } from '../../ml/models/adapter.ts';
@@ -41,12 +41,12 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
   if (model === null || preparation.kind === 'external') return;
   if (preparation.kind === 'classifier') saveClassifierTokenizer(folder, preparation, model);
   if (preparation.kind !== 'text')
-    writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+    writeFileAtomic(path.join(folder, 'preparation.json'), preparationFileText(preparation));
   else if (isLanguage(model) && tokenizer !== undefined) {
     // Write the preprocessing first, so that a folder with a tokenizer always has the text reader's version too.
     const reading = readingOf(preparation);
     if (Object.keys(reading).length > 0)
-      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind: 'text', ...reading })}\n`);
+      writeFileAtomic(path.join(folder, 'preparation.json'), preparationFileText({ kind: 'text', ...reading }));
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
 }

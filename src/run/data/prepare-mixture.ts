@@ -18,9 +18,10 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { firstStage } from './mixture-schedule.ts';
-import { type ReadText, readText, type SettleJob, trainTokenizer } from './prepare-text.ts';
+import { type ReadText, readText, type SettleJob } from './prepare-text.ts';
 import { combineSurveys } from './record-survey.ts';
 import { sharedFileNotices } from './repeated-records.ts';
+import { trainTokenizer } from './train-tokenizer.ts';
 
 /** @throws HelioError that names the source; HELIO-1001 if a resumed run has other sources than it began with */
 export async function prepareMixture(

@@ -56,7 +56,9 @@ export function resultFiles(folder: string): readonly ResultFile[] {
 /** The stored `run.yaml` has the host's paths, so it is written anew. */
 function modelFiles(folder: string, job: Job): readonly ResultFile[] {
   const names = readdirSync(folder).filter((name) => isModelFile(name) || name === 'preparation.json');
-  return [...names.toSorted().map((name) => onDisk(folder, name)), generated('run.yaml', writeRunFile(sharedJob(job)))];
+  // An island of 0.7.0 would reject the format number.
+  const runFile = writeRunFile(sharedJob(job)).replace(/^format: .*\n/, '');
+  return [...names.toSorted().map((name) => onDisk(folder, name)), generated('run.yaml', runFile)];
 }
 
 function onDisk(folder: string, name: string): ResultFile {

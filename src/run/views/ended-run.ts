@@ -11,6 +11,7 @@ import type { SiteQuality } from '../../coordinator/core/validation/site-quality
 import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { readStore, type StoredHistory } from '../../coordinator/store/read-only.ts';
+import { type Replayed, type ReplayedIsland, replayMetricsLog } from '../../migrations/metrics-log.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -26,7 +27,6 @@ import { checkpointsIn } from '../checkpoints/live-checkpoints.ts';
 import { hasModel } from '../checkpoints/trained-model.ts';
 import { homeOf } from './home-days.ts';
 import { machineOf, publicProfilesOf } from './islands.ts';
-import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 import { withMergedWork } from './work.ts';
 

@@ -194,7 +194,7 @@ describe('stop.epochs', () => {
     expect(() => read({ data, stop: { epochs: 1 } })).toThrow(/stop.epochs.*only the islands have/);
     const { job, notices } = await prepare({ data });
     expect([job.stop.steps, job.checkpoints.keepBest]).toEqual([400, undefined]);
-    expect(notices.join()).toContain('Set stop.steps');
+    expect(notices.join()).toContain('set stop.steps');
   });
 });
 

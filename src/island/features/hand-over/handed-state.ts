@@ -5,6 +5,7 @@ import { elementsOf, type ParameterArrays } from '../../../ml/tensor/parameters.
 import { sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
 import { handedValueBytes } from '../../../protocol/hand-over.ts';
+import { assignsWork } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { packOptimizerState, unpackOptimizerState } from './optimizer-state.ts';
 
@@ -32,3 +33,7 @@ function withHeadOf(state: Uint8Array, moments: Uint16Array | Float32Array): Uin
   bytes.set(new Uint8Array(moments.buffer, moments.byteOffset, moments.byteLength), HEAD_BYTES);
   return bytes;
 }
+
+/** An optimizer state reveals its data, so it leaves an island only if it comes from the host's own, assigned data. */
+export const mayHandOver = (job: Job): boolean =>
+  assignsWork(job) && !job.data.private && (job.outer.secureAggregation ?? job.inner.differentialPrivacy) === undefined;

@@ -4,7 +4,7 @@ import { stringify } from 'yaml';
 import { reportTable } from '../../../data/tables/column-report.ts';
 import { columnWarnings } from '../../../data/tables/column-warnings.ts';
 import { mapData, withOwnData } from '../../../data-loading/data-access.ts';
-import { type Preparation, tokenizerOf } from '../../../data-loading/preparation.ts';
+import { type Preparation, preparationFileText, tokenizerOf } from '../../../data-loading/preparation.ts';
 import { isWebFile } from '../../../data-loading/web-files.ts';
 import { physicalMemoryBytes } from '../../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../../ml/engine/node-runtime.ts';
@@ -289,7 +289,7 @@ export function saveOwnModel(
   const scaling = preparation.kind === 'table' ? preparation.targetScaling : undefined;
   const inUnits = scaling !== undefined && model.architecture === 'mlp';
   saveWeights(folder, { model, parameters: inUnits ? inOriginalUnits(model, parameters, scaling) : parameters });
-  writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, 'preparation.json'), preparationFileText(preparation));
   const { personal: _, ...whole } = job.model;
   writeFileAtomic(path.join(folder, 'run.yaml'), stringify({ ...withFiles(job, data.access), model: whole }));
   return folder;

@@ -3,9 +3,9 @@ import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
 import type { Event, RunRecord } from '../../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
-import { upgradeState } from '../../../../src/coordinator/core/state-upgrade.ts';
 import { EnergyPlanner } from '../../../../src/coordinator/features/energy/server-planner.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
+import { upgradeSnapshot } from '../../../../src/migrations/run-state.ts';
 import type { GridPlan, IslandForecast } from '../../../../src/protocol/forecast.ts';
 import { mayLimitIslands } from '../../../../src/run/prepare/coordinator-settings.ts';
 import { settingsFor } from '../../world.ts';
@@ -235,7 +235,7 @@ describe('the limit on islands', () => {
   /** Eight islands on solar power; the deadline needs one. Returns how many are told to train now. */
   function training(state: RunState, mergedTokens: number): number {
     const run = new Run(mergedTokens + 480 * 20_000, 480);
-    Object.assign(run, { state: upgradeState(JSON.parse(JSON.stringify(state))), mergedTokens });
+    Object.assign(run, { state: upgradeSnapshot(JSON.parse(JSON.stringify(state))), mergedTokens });
     for (let i = 0; i < 8; i++)
       run.planner.hear(`island-${i}`, forecastOf(START_S, 400, { sunW: allOf(200), idleW: 20 }));
     run.planner.tick();

@@ -5,9 +5,9 @@ import { islandTotals } from '../../../../src/coordinator/core/feature-state/ene
 import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
 import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
-import { upgradeState } from '../../../../src/coordinator/core/state-upgrade.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
 import { drawnWh, NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
+import { upgradeSnapshot } from '../../../../src/migrations/run-state.ts';
 import type { EnergyTotals } from '../../../../src/protocol/energy.ts';
 import { newIdentity } from '../../../../src/protocol/identity.ts';
 import { ADMIN, type Hosted, hosted, Puppet } from '../../hosted.ts';
@@ -115,7 +115,7 @@ describe('an island’s energy report', () => {
     const run = new Run();
     run.claim(HOUR);
     run.take({ kind: 'left', island: 'attic', reason: 'cut', because: 'connection-lost' });
-    run.state = upgradeState(JSON.parse(JSON.stringify(run.state)) as RunState);
+    run.state = upgradeSnapshot(JSON.parse(JSON.stringify(run.state)) as RunState);
     run.take({ kind: 'recovered', trainedMs: 0 });
     run.take({ kind: 'joined', island: 'attic', key: 'k', invitation: null, holds: [], atS: SINCE_S + 1e6 });
     expect(run.wh).toBe(200);

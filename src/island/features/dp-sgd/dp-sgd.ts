@@ -1,17 +1,17 @@
-import type { Batch } from '../../data/batches.ts';
-import type { NoisyGradients } from '../../ml/training/trainer.ts';
-import { addNoise, deviationFor, type RandomBytes } from '../../privacy/differential/grid-noise.ts';
-import { nearlyExactEpsilon } from '../../privacy/differential/loss-distribution.ts';
-import { type NoisePlan, planNoise } from '../../privacy/differential/noise-plan.ts';
-import { chanceOf, poissonSample } from '../../privacy/differential/poisson-sample.ts';
-import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
-import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
-import { epsilonText } from '../../privacy/ledger/totals.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { Say } from '../../util/notices.ts';
-import type { LoadedExamples } from '../data/delivered-data.ts';
-import type { IslandCheckpointStore } from './checkpoint.ts';
-import { storedSteps } from './stored-steps.ts';
+import type { Batch } from '../../../data/batches.ts';
+import type { NoisyGradients } from '../../../ml/training/trainer.ts';
+import { addNoise, deviationFor, type RandomBytes } from '../../../privacy/differential/grid-noise.ts';
+import { nearlyExactEpsilon } from '../../../privacy/differential/loss-distribution.ts';
+import { type NoisePlan, planNoise } from '../../../privacy/differential/noise-plan.ts';
+import { chanceOf, poissonSample } from '../../../privacy/differential/poisson-sample.ts';
+import type { NoisySteps } from '../../../privacy/differential/sampled-gaussian.ts';
+import type { StepLedger } from '../../../privacy/ledger/site-ledger.ts';
+import { epsilonText } from '../../../privacy/ledger/totals.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import type { Say } from '../../../util/notices.ts';
+import type { LoadedExamples } from '../../data/delivered-data.ts';
+import type { IslandCheckpointStore } from '../../trainer/checkpoint.ts';
+import { storedSteps } from '../../trainer/stored-steps.ts';
 
 /** Each time that lost rounds must be repeated, the noise is raised. The accountant slows down with each level. */
 const MAX_PLANS = 16;

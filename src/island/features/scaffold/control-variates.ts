@@ -1,3 +1,8 @@
+import { learningRateSum } from '../../../model-layout/layout.ts';
+import { targetUpdates } from '../../../outer/sampling.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { type Floats, loadFloats } from '../../../util/floats.ts';
+
 /** An island's SCAFFOLD state: the global (`mean`) and local (`own`) control variates, null until first computed. */
 export interface Variates {
   readonly mean: Float32Array | null;
@@ -81,4 +86,13 @@ export class ControlVariates {
     this.#startStep = step;
     this.#next = null;
   }
+}
+
+/** Makes an island's control variates, which begin at the `initial` parameters; undefined without SCAFFOLD. */
+export function variatesFactory(job: Job, initial: Floats): (() => ControlVariates) | undefined {
+  const { strategy, sampling } = job.outer;
+  if (strategy !== 'scaffold') return undefined;
+  const start = loadFloats(initial);
+  const sampledShare = sampling === undefined ? 1 : targetUpdates(sampling, job.islands) / job.islands;
+  return () => new ControlVariates(start, (from, to) => learningRateSum(job, from, to), sampledShare);
 }

@@ -1,13 +1,27 @@
-import type { Conduct, DivergenceWatch } from './faults/state.ts';
-import { recounted } from './membership/roster.ts';
-import { UNKNOWN_SHARD } from './membership/shards.ts';
-import { UNKNOWN_PACE } from './merge/claims.ts';
-import { emptyMap, has, keysOf, mapFrom, type PersistentMap, valuesOf } from './persistent-map.ts';
-import type { ArrivedUpdate, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
-import { NEVER_MS } from './transition.ts';
+import type { Conduct, DivergenceWatch } from '../coordinator/core/faults/state.ts';
+import { recounted } from '../coordinator/core/membership/roster.ts';
+import { UNKNOWN_SHARD } from '../coordinator/core/membership/shards.ts';
+import { UNKNOWN_PACE } from '../coordinator/core/merge/claims.ts';
+import { emptyMap, has, keysOf, mapFrom, type PersistentMap, valuesOf } from '../coordinator/core/persistent-map.ts';
+import type {
+  ArrivedUpdate,
+  EarlyDue,
+  FragmentState,
+  Island,
+  PendingCheckpoint,
+  RunState,
+} from '../coordinator/core/state.ts';
+import { NEVER_MS } from '../coordinator/core/transition.ts';
+import { requireKnownFormat } from '../util/stored-formats.ts';
 
-/** Fills in the fields that a snapshot of an earlier version lacks. An evaluation in an old format is dropped. */
-export function upgradeState(state: RunState): RunState {
+/** @throws HelioError HELIO-3007 if a later release wrote the snapshot */
+export function upgradeSnapshot({ format, ...state }: RunState & { readonly format?: number }): RunState {
+  requireKnownFormat('runState', format, "The run's latest checkpoint");
+  return format === undefined ? upgradeState(state) : state;
+}
+
+/** Fills in the fields that a snapshot up to 0.7.0 lacks. An evaluation in an old format is dropped. */
+function upgradeState(state: RunState): RunState {
   const islands = islandsOf(state);
   const { training, away, overdue, tallies } = recounted(valuesOf(islands), state.fragments.length);
   const { byShard, byInvitation } = state.islands;

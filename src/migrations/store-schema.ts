@@ -1,6 +1,6 @@
-import { HelioError } from '../../util/errors.ts';
-import type { Transaction } from './database.ts';
-import { RECEIPTS_TABLE } from './receipts.ts';
+import type { Transaction } from '../coordinator/store/database.ts';
+import { RECEIPTS_TABLE } from '../coordinator/store/receipts.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** The run's history: one row per merge, evaluation, phase change, protocol error by an island, and so on. */
 export const RECORDS_TABLE = `CREATE TABLE IF NOT EXISTS helio_records (run TEXT NOT NULL, number BIGINT NOT NULL, kind TEXT NOT NULL,

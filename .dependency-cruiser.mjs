@@ -77,7 +77,7 @@ const rules = [
     comment: 'Time, randomness and I/O are passed in as arguments.',
     from: {
       path: '^src/(outer|combinations|protocol|model-metrics|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
-      pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
+      pathNot: '^src/energy/sources/|^src/util/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
     },
     to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },
   },
@@ -111,10 +111,10 @@ const rules = [
     from: {
       pathNot: [
         'src/migrations/',
-        'src/config/run-file.ts',
-        'src/config/written-keys.ts',
+        'src/coordinator/config/run-file.ts',
+        'src/coordinator/config/written-keys.ts',
         'src/coordinator/store/sql-store.ts',
-        'src/run/views/ended-run.ts',
+        'src/coordinator/run/views/ended-run.ts',
         'src/host/failover/presence.ts',
         'src/host/failover/tables.ts',
       ].map((file) => `^${file}`),

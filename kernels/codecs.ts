@@ -1,6 +1,6 @@
 /**
  * The codecs' inner loops in AssemblyScript, for WebAssembly with SIMD. docs/reference/protocol.md specifies them bit for bit.
- * `npm run kernels` compiles this file into src/outer/codecs/kernels-wasm.ts. Rationale:
+ * `npm run kernels` compiles this file into src/exchange/outer/codecs/kernels-wasm.ts. Rationale:
  * docs/design/decisions.md.
  *
  * Each call processes at most 32,768 values at fixed memory addresses. The caller zero-pads to whole blocks of 256.

@@ -1,7 +1,7 @@
 /**
  * Secure aggregation masks in AssemblyScript, for WebAssembly with SIMD: adds or subtracts a ChaCha20 keystream (RFC
  * 8439, section 2.3). Each SIMD lane computes one of four blocks. `npm run kernels` compiles this file into
- * src/privacy/secure-sum/masks-wasm.ts.
+ * src/exchange/privacy/secure-sum/masks-wasm.ts.
  */
 
 /** Address of the 32-byte key. */

@@ -4,15 +4,12 @@
  * Each call runs in a child process (`api/task.ts`), with the same code as the CLI command of that name. The caller's
  * process gets no output, signal handlers or leftover handles, and may use Node 20 or later.
  */
+
+import type { Client, ConnectOptions } from './api/client/types.ts';
 import { startTask } from './api/task.ts';
 import type * as api from './api/types.ts';
-import type { Client, ConnectOptions } from './client/types.ts';
 import { HelioError } from './util/errors.ts';
 
-export type * from './api/types.ts';
-export type { HostedJob, JobEvent, JobQuote, TenantAccount } from './api-schemas/community.ts';
-export type { JobMachines } from './api-schemas/machines.ts';
-export type { Sweep, SweepTrial } from './api-schemas/sweeps.ts';
 export type {
   Client,
   ConnectOptions,
@@ -23,15 +20,19 @@ export type {
   SubmitOptions,
   TransferOptions,
   Upload,
-} from './client/types.ts';
-export type { Quantity } from './meters/core/reading.ts';
-export type { CustomMeter, MeterFactory } from './meters/plugin-meter.ts';
-export type { HandedIn as AveragingInput, Rule as AveragingRule } from './outer/averaging/rule.ts';
-export type { Codec } from './outer/codecs/codec.ts';
-export type { Optimizer as OuterOptimizer } from './outer/optimizers/optimizer.ts';
-export type { CodecName } from './protocol/codec-names.ts';
-export type { LiveRecord as RunRecord } from './report/records.ts';
-export type { Summary as RunSummary } from './report/summary.ts';
+} from './api/client/types.ts';
+export type { HostedJob, JobEvent, JobQuote, TenantAccount } from './api/schemas/community.ts';
+export type { JobMachines } from './api/schemas/machines.ts';
+export type { Sweep, SweepTrial } from './api/schemas/sweeps.ts';
+export type * from './api/types.ts';
+export type { LiveRecord as RunRecord } from './coordinator/report/records.ts';
+export type { Summary as RunSummary } from './coordinator/report/summary.ts';
+export type { Quantity } from './energy/meters/core/reading.ts';
+export type { CustomMeter, MeterFactory } from './energy/meters/plugin-meter.ts';
+export type { HandedIn as AveragingInput, Rule as AveragingRule } from './exchange/outer/averaging/rule.ts';
+export type { Codec } from './exchange/outer/codecs/codec.ts';
+export type { Optimizer as OuterOptimizer } from './exchange/outer/optimizers/optimizer.ts';
+export type { CodecName } from './exchange/protocol/codec-names.ts';
 export { type ErrorCode, HelioError } from './util/errors.ts';
 
 /**
@@ -176,6 +177,6 @@ export async function loadRunFile(file: string, options?: api.TaskOptions): Prom
  * ```
  */
 export async function connect(options?: ConnectOptions): Promise<Client<string | api.RunConfig>> {
-  const { connectClient } = await import('./client/connect.ts');
+  const { connectClient } = await import('./api/client/connect.ts');
   return connectClient(options ?? {}, (run, signal) => startTask('bundleRun', run, signal && { signal }));
 }

@@ -12,10 +12,10 @@ const filesOf = (...patterns: string[]): string[] =>
 
 /** The files that may match text, and why. */
 const BOUNDARIES: Readonly<Record<string, string>> = {
-  'src/formats/zod-messages.ts': 'reads the messages of Zod',
-  'src/protocol/released-sentences.ts': 'reads what released peers send without a code',
+  'src/util/formats/zod-messages.ts': 'reads the messages of Zod',
+  'src/exchange/protocol/released-sentences.ts': 'reads what released peers send without a code',
   'src/host/community/tenant-errors.ts': 'withholds advice that names a tool which tenants lack',
-  'src/launch/local/printed-errors.ts': 'reads the codes that an island of any release prints',
+  'src/api/launch/local/printed-errors.ts': 'reads the codes that an island of any release prints',
   'python/src/heliotrope/builtin/devices.py': 'reads the allocation errors of PyTorch and CUDA',
 };
 

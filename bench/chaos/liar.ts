@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
+import { islandPath } from '../../src/exchange/protocol/messages.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import { islandPath } from '../../src/protocol/messages.ts';
 import { VERSION } from '../../src/util/package.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type Lie, type LieName } from '../../test/coordinator/liars.ts';

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
 import { FAULTY_ISLAND, MAIN, Processes, type Setup } from './processes.ts';

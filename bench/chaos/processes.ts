@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ServeLine } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { readStoredSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import { CuttableProxy } from '../../test/shared/cuttable-proxy.ts';
 import type { TimedRecord } from './uptime.ts';
 

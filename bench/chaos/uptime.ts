@@ -1,4 +1,4 @@
-import type { LiveRecord } from '../../src/report/records.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
 
 export interface TimedRecord {
   readonly atMs: number;

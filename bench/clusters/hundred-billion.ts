@@ -1,12 +1,13 @@
 /**
  * The share of time that four sites compute when they train 100 B parameters, in the simulator. It runs the real state
  * machines, and encodes, uploads, merges, downloads and decodes one after the other, so it gives no credit for their
- * overlap. The machines' rates are those of `src/plan/measured-rates.ts`, or of the section `worker` if that ran first.
+ * overlap. The machines' rates are those of `src/api/plan/measured-rates.ts`, or of the section `worker` if that ran first.
  */
-import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { BANDWIDTH_EFFICIENCY } from '../../src/plan/exchange.ts';
-import { RANK_VALUES_PER_S, WORKER_VALUES_PER_S } from '../../src/plan/measured-rates.ts';
-import { simulateWorld } from '../../src/simulate/simulation.ts';
+
+import { BANDWIDTH_EFFICIENCY } from '../../src/api/plan/exchange.ts';
+import { RANK_VALUES_PER_S, WORKER_VALUES_PER_S } from '../../src/api/plan/measured-rates.ts';
+import { simulateWorld } from '../../src/api/simulate/simulation.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
 import type { Figure } from '../common/figures.ts';
 import { UPDATES, WORKERS } from './worker.ts';
 

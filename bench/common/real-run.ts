@@ -3,8 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { ServeLine } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { type Link, ThrottledLink } from './throttle.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');

@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import { openValidationText } from '../../src/data-loading/job-data.ts';
-import { runReadOptions } from '../../src/data-loading/preparation.ts';
-import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { prepareRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
+import { openValidationText } from '../../src/data/loading/job-data.ts';
+import { runReadOptions } from '../../src/data/loading/preparation.ts';
 
 /**
  * The lines of a JSON Lines file, counted from 0, on which a fine-tune of `base` validates. A baseline must hold out the

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import type { LiveRecord } from '../../src/report/records.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
 /** The package ships the dashboard. A source checkout would build it during the timed run. */

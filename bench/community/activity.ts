@@ -1,5 +1,5 @@
 /** Computes idle time from what the homes' processes did, without asking the server. */
-import { nameIn } from '../../src/run-folder/run-identity.ts';
+import { nameIn } from '../../src/coordinator/run-folder/run-identity.ts';
 
 /** An island process has started, has got its `run`, or has trained a step of `tokens`. */
 export interface IslandEvent {

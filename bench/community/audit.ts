@@ -2,14 +2,14 @@
 import { cpSync, existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../src/api/schemas/community.ts';
+import { findingsIn } from '../../src/coordinator/run/verification/findings-file.ts';
+import { nameIn } from '../../src/coordinator/run-folder/run-identity.ts';
 import { escrowOf, fundsOf } from '../../src/market/core/ledger/accounts.ts';
 import { JournalCheck, type StoredJournalRecord } from '../../src/market/core/ledger/journal.ts';
 import { accountOf, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import type { Lease, Payment } from '../../src/market/core/model/state.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
-import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { nameIn } from '../../src/run-folder/run-identity.ts';
 import { auditMerges } from '../../test/shared/merge-audit.ts';
 import type { Server } from './server.ts';
 

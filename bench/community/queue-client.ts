@@ -5,7 +5,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { HostedJob, JobList, TenantAccount } from '../../src/api-schemas/community.ts';
+import type { HostedJob, JobList, TenantAccount } from '../../src/api/schemas/community.ts';
 import { median } from '../common/figures.ts';
 import { DATA_FILE } from './jobs.ts';
 

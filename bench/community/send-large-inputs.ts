@@ -4,7 +4,7 @@
  *
  * Usage: node send-large-inputs.ts URL TENANT_TOKEN OPERATOR_TOKEN
  */
-import { rowOf, workbookOf } from '../../test/formats/workbook-writer.ts';
+import { rowOf, workbookOf } from '../../test/util/formats/workbook-writer.ts';
 
 const [url, tenant, operator] = process.argv.slice(2) as [string, string, string];
 

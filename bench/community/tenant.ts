@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { HostedJob, JobQuote } from '../../src/api-schemas/community.ts';
+import type { HostedJob, JobQuote } from '../../src/api/schemas/community.ts';
 import { type Job, NIGHT, writeJob } from './jobs.ts';
 import { Machine, type World } from './machine.ts';
 import type { Network } from './network.ts';

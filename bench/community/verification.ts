@@ -5,10 +5,10 @@
 import { createHash } from 'node:crypto';
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../src/api/schemas/community.ts';
+import { findingsIn } from '../../src/coordinator/run/verification/findings-file.ts';
+import { readStoredSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import type { Figure } from '../common/figures.ts';
 import { PRINTED } from '../common/printed-phrases.ts';
 import { findPyTorch } from '../common/pytorch.ts';

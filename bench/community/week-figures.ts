@@ -1,5 +1,5 @@
 /** The figures of a simulated week, from the homes' own records, the tenants' views and the audit. */
-import type { HostedJob, JobQuote } from '../../src/api-schemas/community.ts';
+import type { HostedJob, JobQuote } from '../../src/api/schemas/community.ts';
 import { type Figure, median } from '../common/figures.ts';
 import {
   IDLE_CAUSES,

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../src/api/schemas/community.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
 import { jobIdOf, monotonicMs, type Sample } from './activity.ts';

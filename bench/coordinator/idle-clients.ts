@@ -1,5 +1,5 @@
 import { WebSocket } from 'ws';
-import { newIdentity } from '../../src/protocol/identity.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { FRESH, helloOf } from '../../test/coordinator/hosted.ts';
 
 /**

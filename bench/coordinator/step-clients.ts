@@ -1,8 +1,8 @@
 import { WebSocket } from 'ws';
-import { overWebSocket } from '../../src/protocol/channel.ts';
-import { encodeFrames } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { newIdentity, updateText } from '../../src/protocol/identity.ts';
+import { overWebSocket } from '../../src/exchange/protocol/channel.ts';
+import { encodeFrames } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { newIdentity, updateText } from '../../src/exchange/protocol/identity.ts';
 import { FRESH, helloOf } from '../../test/coordinator/hosted.ts';
 
 /**

@@ -1,4 +1,4 @@
-import { type ConnectionLimits, connectionLimits } from '../../src/net/limits.ts';
+import { type ConnectionLimits, connectionLimits } from '../../src/exchange/net/limits.ts';
 
 const ALL = { burst: 1e6, perS: 1e6 };
 

@@ -8,7 +8,7 @@ import { appendFileSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, s
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { fetchHubTokenizer } from '../../src/hub/model.ts';
+import { fetchHubTokenizer } from '../../src/data/hub/model.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { seededRandom } from '../../src/util/random.ts';

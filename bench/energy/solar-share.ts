@@ -5,16 +5,16 @@
  * energy that training takes from the battery's charge, which the household then imports after sunset.
  */
 import { balanceInto, emptyFlows, emptyStep, type FlowsBuffer, importWh } from '../../src/energy/home/index.ts';
+import { MeterSet } from '../../src/energy/meters/index.ts';
 import { decide, newMemory, type SiteNow } from '../../src/energy/policy/index.ts';
+import { MeasuredSite } from '../../src/energy/provider/inputs/measured-site.ts';
+import { DEFAULT_RESERVE_PERCENT, siteText } from '../../src/energy/provider/setup/site-text.ts';
 import { HOUR_MS } from '../../src/energy/series.ts';
 import { GridEstimate, type Range } from '../../src/energy/site/grid-estimate.ts';
 import { homeOf, reservePercentOf } from '../../src/energy/site/home.ts';
 import { minTrainPowerW, parseSite } from '../../src/energy/site/site-file.ts';
 import type { Site } from '../../src/energy/site/site-schema.ts';
 import { assumedCloudFactor, assumedWeather, modelledPvW, plantOf } from '../../src/energy/site/solar.ts';
-import { MeterSet } from '../../src/meters/index.ts';
-import { MeasuredSite } from '../../src/provider/inputs/measured-site.ts';
-import { DEFAULT_RESERVE_PERCENT, siteText } from '../../src/provider/setup/site-text.ts';
 import { count } from '../../src/util/format.ts';
 import { type CityHome, SETTINGS, type Setting } from '../../test/energy/home/citylearn.ts';
 import type { Figure } from '../common/figures.ts';

@@ -1,8 +1,8 @@
+import { uniform } from '../../src/api/simulate/core/random.ts';
+import { cloudFactor } from '../../src/api/simulate/homes/clouds.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { modelledPvW, plantOf } from '../../src/energy/site/solar.ts';
 import { clearSkyWeather } from '../../src/energy/sun/index.ts';
-import { uniform } from '../../src/simulate/core/random.ts';
-import { cloudFactor } from '../../src/simulate/homes/clouds.ts';
 import { liveIn, noisyHousehold, type Outcome } from '../../test/energy/policy/hidden-curtailment.ts';
 import type { Figure } from '../common/figures.ts';
 import type { Section } from '../common/sections.ts';

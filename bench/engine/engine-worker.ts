@@ -3,7 +3,7 @@
  * object, then trainer options as JSON.
  */
 import { createInterface } from 'node:readline';
-import { randomBatch } from '../../src/engine-choice/benchmark.ts';
+import { randomBatch } from '../../src/ml/engine-choice/benchmark.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { TrainerOptions } from '../../src/ml/training/trainer.ts';

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { gamma } from '../../src/simulate/learning/partition.ts';
+import { gamma } from '../../src/api/simulate/learning/partition.ts';
 import { seededRandom, shuffled } from '../../src/util/random.ts';
 import { unpackedPackage } from '../common/npm-package.ts';
 

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
-import type { ServeLine } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 
 /** Runs CLI commands as local child processes. */
 

@@ -1,12 +1,12 @@
-import { contextOf, type SumContext } from '../../src/privacy/secure-sum/committee.ts';
-import { fixedPointOf } from '../../src/privacy/secure-sum/fixed-point.ts';
-import type { MaskingKeys } from '../../src/privacy/secure-sum/keys.ts';
-import { maskedBytes, openSum, packMasked } from '../../src/privacy/secure-sum/masked.ts';
-import { addMasks, type Mask } from '../../src/privacy/secure-sum/masks.ts';
-import { type Masking, maskingOf, sharesOf } from '../../src/privacy/secure-sum/site.ts';
-import { unmask } from '../../src/privacy/secure-sum/unmask.ts';
-import type { ShareHolders } from '../../src/protocol/secure-sum.ts';
-import { quickKeys } from '../../test/privacy/quick-keys.ts';
+import { contextOf, type SumContext } from '../../src/exchange/privacy/secure-sum/committee.ts';
+import { fixedPointOf } from '../../src/exchange/privacy/secure-sum/fixed-point.ts';
+import type { MaskingKeys } from '../../src/exchange/privacy/secure-sum/keys.ts';
+import { maskedBytes, openSum, packMasked } from '../../src/exchange/privacy/secure-sum/masked.ts';
+import { addMasks, type Mask } from '../../src/exchange/privacy/secure-sum/masks.ts';
+import { type Masking, maskingOf, sharesOf } from '../../src/exchange/privacy/secure-sum/site.ts';
+import { unmask } from '../../src/exchange/privacy/secure-sum/unmask.ts';
+import type { ShareHolders } from '../../src/exchange/protocol/secure-sum.ts';
+import { quickKeys } from '../../test/exchange/privacy/quick-keys.ts';
 import type { Figure } from '../common/figures.ts';
 
 const RULE = { secureAggregation: { minSites: 3, range: 8 } };

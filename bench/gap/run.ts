@@ -1,4 +1,4 @@
-import { evaluateModel } from '../../src/artifacts/model/evaluate-model.ts';
+import { evaluateModel } from '../../src/ml/artifacts/model/evaluate-model.ts';
 import { type Machine, type Outcome, trainSimulated } from '../scaling/simulated-run.ts';
 
 /** One training run. This plain data is both a worker's input and the cache key of its result. */

@@ -1,13 +1,13 @@
 /** Compares the PyTorch engine's plan for a case with those of `heliotrope plan` and of the market. */
 
+import { minDeviceBytes, planOn } from '../../src/api/plan/gpu-plan.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { memoryWorkloadOf } from '../../src/island/core/model-cost.ts';
 import { memoryOf } from '../../src/market/agents/tenant/memory-requirements.ts';
 import { chosenPlan, type GpuPlan } from '../../src/market/core/model/gpu-plans.ts';
+import { modelOf } from '../../src/ml/layout/layout.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters } from '../../src/ml/tensor/parameters.ts';
-import { modelOf } from '../../src/model-layout/layout.ts';
-import { minDeviceBytes, planOn } from '../../src/plan/gpu-plan.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import type { Case, Trace } from './tracer.ts';
 
 /** The default of `Case.hostGB`. */

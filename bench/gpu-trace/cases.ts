@@ -1,4 +1,4 @@
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import shapes from './models.json' with { type: 'json' };
 import type { Case } from './tracer.ts';
 

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 
 /** `Case` in python/tests/gpu_trace/trace.py. */
 export interface Case {

@@ -3,9 +3,9 @@ import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import type { LiveRecord } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { streamMetrics } from '../../src/run-folder/metrics-file.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { streamMetrics } from '../../src/coordinator/run-folder/metrics-file.ts';
 import type { Product } from '../race/workspace.ts';
 
 export interface Training {

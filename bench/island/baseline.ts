@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { median } from '../common/figures.ts';
 import { type Measurement, PowerSampler } from './measurement.ts';
 

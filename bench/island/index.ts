@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { quantizationOf } from '../../src/model-layout/layout.ts';
-import { describeEngine } from '../../src/report/engine-text.ts';
+import { describeEngine } from '../../src/coordinator/report/engine-text.ts';
+import { quantizationOf } from '../../src/ml/layout/layout.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { type Figure, publish } from '../common/figures.ts';

@@ -1,4 +1,4 @@
-import { findZones, powerBetween, type RaplSample, sampleZones } from '../../src/meters/machine/rapl.ts';
+import { findZones, powerBetween, type RaplSample, sampleZones } from '../../src/energy/meters/machine/rapl.ts';
 
 /** One contender's timed rounds. */
 export interface Measurement {

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ServeLine } from '../../src/report/records.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { hubDownloadsFolder } from '../../src/util/state-folder.ts';
 import type { Figure } from '../common/figures.ts';

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import type { Figure } from '../common/figures.ts';
 import { ask } from '../memory/command.ts';
 

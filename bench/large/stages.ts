@@ -2,11 +2,11 @@ import { createReadStream, mkdirSync, readFileSync, rmSync, statSync, writeFileS
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { crc32 } from 'node:zlib';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { BaseCache, baseCacheFolder } from '../../src/island/node/storage/base-cache.ts';
 import { weightFiles } from '../../src/ml/models/shards.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import type { ServeLine } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { type MockHub, PART_BYTES } from '../../test/shared/mock-hub.ts';
 import type { Figure } from '../common/figures.ts';

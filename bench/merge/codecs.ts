@@ -1,8 +1,8 @@
-import { decodeAll } from '../../src/outer/codecs/codec.ts';
-import { codecFor } from '../../src/outer/codecs/index.ts';
-import { encodedBytes, encodeInto, readNumbers } from '../../src/outer/codecs/numbers.ts';
-import type { Fragment } from '../../src/outer/fragments/fragments.ts';
-import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../../src/protocol/codec-names.ts';
+import { decodeAll } from '../../src/exchange/outer/codecs/codec.ts';
+import { codecFor } from '../../src/exchange/outer/codecs/index.ts';
+import { encodedBytes, encodeInto, readNumbers } from '../../src/exchange/outer/codecs/numbers.ts';
+import type { Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
+import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../../src/exchange/protocol/codec-names.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
 import type { BenchOptions } from '../common/sections.ts';
 

@@ -1,6 +1,6 @@
+import { simulateWorld } from '../../src/api/simulate/simulation.ts';
+import { parseWorld, type WorldFile } from '../../src/api/simulate/world-file.ts';
 import { describe as worldOf } from '../../src/api/simulate.ts';
-import { simulateWorld } from '../../src/simulate/simulation.ts';
-import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import type { Section } from '../common/sections.ts';
 
 const RUN = { parameters: 135e6, steps: 1_000, tokensPerStep: 1_000 };

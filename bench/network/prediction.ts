@@ -1,6 +1,6 @@
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import { simulateWorld } from '../../src/simulate/simulation.ts';
-import type { SimulatedIsland, WorldDescription } from '../../src/simulate/world/description.ts';
+import { simulateWorld } from '../../src/api/simulate/simulation.ts';
+import type { SimulatedIsland, WorldDescription } from '../../src/api/simulate/world/description.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
 import type { RealRun, RealSpan } from '../common/real-run.ts';
 import type { Link } from '../common/throttle.ts';
 

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { simulateWorld } from '../../src/api/simulate/simulation.ts';
+import type { WorldOutcome } from '../../src/api/simulate/world/description.ts';
+import { parseWorld, type WorldFile, type WorldGroup } from '../../src/api/simulate/world-file.ts';
 import { describe } from '../../src/api/simulate.ts';
-import { simulateWorld } from '../../src/simulate/simulation.ts';
-import type { WorldOutcome } from '../../src/simulate/world/description.ts';
-import { parseWorld, type WorldFile, type WorldGroup } from '../../src/simulate/world-file.ts';
 import type { Figure } from '../common/figures.ts';
 import type { Section } from '../common/sections.ts';
 

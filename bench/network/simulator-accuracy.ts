@@ -1,4 +1,4 @@
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { type Figure, median } from '../common/figures.ts';
 import { realRun, smallRun } from '../common/real-run.ts';
 import type { Section } from '../common/sections.ts';

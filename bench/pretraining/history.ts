@@ -1,4 +1,4 @@
-import { streamMetrics } from '../../src/run-folder/metrics-file.ts';
+import { streamMetrics } from '../../src/coordinator/run-folder/metrics-file.ts';
 import type { MergedRound } from './audit.ts';
 
 /** A run's merges and validations, each with the tokens that were merged up to it. */

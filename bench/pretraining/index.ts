@@ -5,9 +5,9 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { storedJobOf } from '../../src/config/run-file.ts';
+import { storedJobOf } from '../../src/coordinator/config/run-file.ts';
+import { readSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
-import { readSummary } from '../../src/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';

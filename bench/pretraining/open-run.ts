@@ -5,8 +5,8 @@ import { closeSync, existsSync, mkdirSync, openSync, writeFileSync } from 'node:
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { pathToFileURL } from 'node:url';
-import type { ServeLine } from '../../src/report/records.ts';
-import { readSummary } from '../../src/run-folder/summary-file.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import { readSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { ThrottledLink } from '../common/throttle.ts';
 import { historyOf } from './history.ts';

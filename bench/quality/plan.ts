@@ -1,5 +1,5 @@
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import { STRATEGIES, type Strategy } from '../../src/outer/strategies.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import { STRATEGIES, type Strategy } from '../../src/exchange/outer/strategies.ts';
 import { defaultRuleSections, gapRows } from './default-rule.ts';
 import { effect, type Section } from './section.ts';
 import type { Trial } from './trial.ts';

@@ -1,12 +1,12 @@
+import { unpack } from '../../src/exchange/outer/fragments/fragments.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { fragmentsOf, momentumFragmentsOf } from '../../src/ml/layout/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { Schedule } from '../../src/ml/training/schedule.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { fragmentsOf, momentumFragmentsOf } from '../../src/model-layout/layout.ts';
-import { unpack } from '../../src/outer/fragments/fragments.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';
 import { runVirtually } from './virtual-run.ts';

@@ -3,17 +3,17 @@
  * trainer.
  */
 
+import type { GlobalModel } from '../../src/api/simulate/world/coordinator-driver.ts';
+import type { LocalModel } from '../../src/api/simulate/world/island-driver.ts';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import type { BatchSource } from '../../src/data/batches.ts';
+import { type Fragment, pack, unpack } from '../../src/exchange/outer/fragments/fragments.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import type { EncodedFragment } from '../../src/exchange/protocol/frame.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandEffect } from '../../src/island/core/state.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
 import { writeKeeping } from '../../src/ml/training/training-engine.ts';
-import { type Fragment, pack, unpack } from '../../src/outer/fragments/fragments.ts';
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import type { EncodedFragment } from '../../src/protocol/frame.ts';
-import type { GlobalModel } from '../../src/simulate/world/coordinator-driver.ts';
-import type { LocalModel } from '../../src/simulate/world/island-driver.ts';
 
 export interface TrialModelOptions {
   readonly outer: OuterSettings;

@@ -1,5 +1,5 @@
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
-import type { OuterSettings } from '../../src/outer/settings.ts';
 
 /**
  * One training run of the quality benchmark. This plain data is both the worker's input and the cache key of the

@@ -1,4 +1,4 @@
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 
 /** Trial builders: each training method with its tuned settings. */

@@ -3,16 +3,16 @@
  * changes one thing at a time: messages arrive instantly, and the only delay is the one in the options.
  */
 
+import { Timeline } from '../../src/api/simulate/core/timeline.ts';
+import { Connection } from '../../src/api/simulate/network/connection.ts';
+import { Pipe } from '../../src/api/simulate/network/pipe.ts';
+import type { TransferProgress } from '../../src/api/simulate/network/stream.ts';
+import { CoordinatorDriver } from '../../src/api/simulate/world/coordinator-driver.ts';
+import { IslandDriver } from '../../src/api/simulate/world/island-driver.ts';
+import type { DeliveredMessage, Upstream } from '../../src/api/simulate/world/member.ts';
 import type { MeasuredLink } from '../../src/coordinator/core/schedule/overlap.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
-import { upCodecsOf } from '../../src/outer/up-codecs.ts';
-import { Timeline } from '../../src/simulate/core/timeline.ts';
-import { Connection } from '../../src/simulate/network/connection.ts';
-import { Pipe } from '../../src/simulate/network/pipe.ts';
-import type { TransferProgress } from '../../src/simulate/network/stream.ts';
-import { CoordinatorDriver } from '../../src/simulate/world/coordinator-driver.ts';
-import { IslandDriver } from '../../src/simulate/world/island-driver.ts';
-import type { DeliveredMessage, Upstream } from '../../src/simulate/world/member.ts';
+import { upCodecsOf } from '../../src/exchange/outer/up-codecs.ts';
 import { TrialModel, type TrialModelOptions } from './trial-model.ts';
 
 export interface VirtualOptions extends TrialModelOptions {

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { appendFileSync, mkdirSync, readFileSync } from 'node:fs';
 import { availableParallelism, cpus } from 'node:os';
 import path from 'node:path';
-import { modelledPower, ratedPower } from '../../src/meters/machine/load-model.ts';
+import { modelledPower, ratedPower } from '../../src/energy/meters/machine/load-model.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { userEnvironment } from '../../test/install/installed-copy.ts';
 import { Network } from '../community/network.ts';

@@ -1,3 +1,4 @@
+import { type Completion, forUpload } from '../../src/exchange/protocol/rl.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { loadAdapter } from '../../src/ml/models/adapter.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
@@ -10,7 +11,6 @@ import { generateGroups } from '../../src/ml/rl/group-generator.ts';
 import type { Scores } from '../../src/ml/rl/policy-engine.ts';
 import { rejectionReason } from '../../src/ml/rl/rollout-check.ts';
 import type { ParameterArrays } from '../../src/ml/tensor/parameters.ts';
-import { type Completion, forUpload } from '../../src/protocol/rl.ts';
 import { CONTEXT, GROUP_SIZE, MAX_TOKENS } from './settings.ts';
 import type { Prompt } from './task.ts';
 

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { RlRecord } from '../../src/coordinator/core/feature-state/rl-state.ts';
-import { fetchHubModel, placeOfModel, resolveModelName } from '../../src/hub/model.ts';
+import { fetchHubModel, placeOfModel, resolveModelName } from '../../src/data/hub/model.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';

@@ -1,15 +1,15 @@
 /** Trains a run file with the production coordinator, islands, trainer and codecs, in virtual time. */
 import path from 'node:path';
-import { fetchModel } from '../../src/config/model-chain.ts';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { openLearning } from '../../src/api/launch/simulated/open-learning.ts';
+import { Learning } from '../../src/api/simulate/learning/learning.ts';
+import { trainWorld } from '../../src/api/simulate/simulation.ts';
+import type { SimulatedIsland } from '../../src/api/simulate/world/description.ts';
+import { fetchModel } from '../../src/coordinator/config/model-chain.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { savePreparation, saveTrained } from '../../src/coordinator/run/checkpoints/save-model.ts';
+import { settingsOf } from '../../src/coordinator/run/prepare/coordinator-settings.ts';
+import { initialParameters, withTrained } from '../../src/coordinator/run/prepare/parameters.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
-import { openLearning } from '../../src/launch/simulated/open-learning.ts';
-import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
-import { settingsOf } from '../../src/run/prepare/coordinator-settings.ts';
-import { initialParameters, withTrained } from '../../src/run/prepare/parameters.ts';
-import { Learning } from '../../src/simulate/learning/learning.ts';
-import { trainWorld } from '../../src/simulate/simulation.ts';
-import type { SimulatedIsland } from '../../src/simulate/world/description.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
 /** Its link is fast, unless it names another. */

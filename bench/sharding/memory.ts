@@ -2,16 +2,16 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { batchesOf } from '../../src/data/batches.ts';
 import { streamOf } from '../../src/data/token-stream.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import { createPyTorchEngine } from '../../src/island/node/trainer/pytorch-engine.ts';
 import { openIslandCheckpoint, saveIslandCheckpoint } from '../../src/island/trainer/checkpoint.ts';
 import { Staging } from '../../src/island/trainer/staging.ts';
+import { type DataSizes, fragmentsOf, modelOf } from '../../src/ml/layout/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { type DataSizes, fragmentsOf, modelOf } from '../../src/model-layout/layout.ts';
 import { PIECE_ELEMENTS } from '../../src/util/floats.ts';
 import { childPids } from '../../src/util/process-usage.ts';
 import { CROWDED, crowdedRanks } from '../../test/shared/crowded-ranks.ts';

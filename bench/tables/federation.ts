@@ -1,7 +1,8 @@
 /** What `data.numericEncoding: fixed-bins` gains in a simulated federation of three sites with default settings. */
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import { openLearning } from '../../src/launch/simulated/open-learning.ts';
-import { trainWorld } from '../../src/simulate/simulation.ts';
+
+import { openLearning } from '../../src/api/launch/simulated/open-learning.ts';
+import { trainWorld } from '../../src/api/simulate/simulation.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
 
 const SITES = ['north', 'south', 'west'];
 const LINK = { upBitsPerS: 1e9, downBitsPerS: 1e9 };

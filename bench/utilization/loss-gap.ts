@@ -6,10 +6,10 @@
  * Steps and exchanges take as long as in `mixed.lora`, so that the schedule makes the same kind of decisions.
  */
 import path from 'node:path';
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import { openLearning } from '../../src/launch/simulated/open-learning.ts';
-import { trainWorld } from '../../src/simulate/simulation.ts';
-import type { WorldOutcome } from '../../src/simulate/world/description.ts';
+import { openLearning } from '../../src/api/launch/simulated/open-learning.ts';
+import { trainWorld } from '../../src/api/simulate/simulation.ts';
+import type { WorldOutcome } from '../../src/api/simulate/world/description.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../common/figures.ts';
 import type { BenchOptions } from '../common/sections.ts';

@@ -1,7 +1,8 @@
 /** Applies the host's judge to the measured gradients of honest islands and of shortcuts. */
+
+import type { RecomputedGradient } from '../../src/coordinator/run/verification/steps/gradient-engine.ts';
+import { type GradientJudgement, judgeGradient } from '../../src/coordinator/run/verification/steps/judge-gradient.ts';
 import type { Numerics } from '../../src/ml/training/step-record.ts';
-import type { RecomputedGradient } from '../../src/run/verification/steps/gradient-engine.ts';
-import { type GradientJudgement, judgeGradient } from '../../src/run/verification/steps/judge-gradient.ts';
 import { type Figure, median } from '../common/figures.ts';
 import type { Deviation, Gradients } from './gradients.ts';
 import type { HonestIsland } from './studies.ts';

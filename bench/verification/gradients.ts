@@ -1,13 +1,16 @@
 /** Measures the gradient samples of islands and of the verifier on the same rows. Each is stored as it is measured. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import {
+  GradientEngine,
+  type RecomputedGradient,
+} from '../../src/coordinator/run/verification/steps/gradient-engine.ts';
 import type { Batch } from '../../src/data/batches.ts';
+import { unpack } from '../../src/exchange/outer/fragments/fragments.ts';
+import { decodeSample, encodeSample } from '../../src/exchange/protocol/step-checks.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import type { Numerics } from '../../src/ml/training/step-record.ts';
 import type { TrainingEngine } from '../../src/ml/training/training-engine.ts';
-import { unpack } from '../../src/outer/fragments/fragments.ts';
-import { decodeSample, encodeSample } from '../../src/protocol/step-checks.ts';
-import { GradientEngine, type RecomputedGradient } from '../../src/run/verification/steps/gradient-engine.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { type Arithmetic, CACHE, openWorkbench, recordedStep, startIsland, type Workbench } from './workbench.ts';

@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import type { RecomputedGradient } from '../../src/run/verification/steps/gradient-engine.ts';
-import { type GradientJudgement, judgeGradient } from '../../src/run/verification/steps/judge-gradient.ts';
+import type { RecomputedGradient } from '../../src/coordinator/run/verification/steps/gradient-engine.ts';
+import { type GradientJudgement, judgeGradient } from '../../src/coordinator/run/verification/steps/judge-gradient.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../common/figures.ts';
 import { distanceFigure } from './checks.ts';

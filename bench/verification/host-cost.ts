@@ -1,7 +1,8 @@
 /** What verification costs the host: its share of a job's operations, and one check of a large base. */
+
+import { GradientEngine } from '../../src/coordinator/run/verification/steps/gradient-engine.ts';
+import { ANSWER_SIGNATURE_BYTES, packGradients } from '../../src/exchange/protocol/step-checks.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
-import { ANSWER_SIGNATURE_BYTES, packGradients } from '../../src/protocol/step-checks.ts';
-import { GradientEngine } from '../../src/run/verification/steps/gradient-engine.ts';
 import type { Figure } from '../common/figures.ts';
 import { watchPeaks } from '../memory/process-peaks.ts';
 import { descendantsCpuS } from '../sft/cpu-time.ts';

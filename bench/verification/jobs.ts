@@ -1,6 +1,7 @@
 /** The GPU jobs that are simulated or calculated. Their speeds are assumed. */
+
+import { stepChallengeChance } from '../../src/coordinator/run/verification/steps/challenge-rate.ts';
 import { chanceOfCheck, NEWCOMER_RELIABILITY } from '../../src/market/core/verification-rate.ts';
-import { stepChallengeChance } from '../../src/run/verification/steps/challenge-rate.ts';
 
 export interface GpuJob {
   readonly id: string;

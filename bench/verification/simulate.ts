@@ -2,9 +2,9 @@
  * Simulates one key of a cheating island under the host's challenge rate and accounts. Every step is merged and every
  * check is done at once, which releases payment as early as possible.
  */
-import { forfeitOf } from '../../src/run/verification/steps/challenge-rate.ts';
-import type { StepAccount } from '../../src/run/verification/steps/finding.ts';
-import type { GradientJudgement } from '../../src/run/verification/steps/judge-gradient.ts';
+import { forfeitOf } from '../../src/coordinator/run/verification/steps/challenge-rate.ts';
+import type { StepAccount } from '../../src/coordinator/run/verification/steps/finding.ts';
+import type { GradientJudgement } from '../../src/coordinator/run/verification/steps/judge-gradient.ts';
 import {
   addChallenge,
   addMerged,
@@ -13,7 +13,7 @@ import {
   newAccount,
   release,
   settle,
-} from '../../src/run/verification/steps/step-account.ts';
+} from '../../src/coordinator/run/verification/steps/step-account.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /** The cost of an honest step (electricity and wear) as a share of its payment. Assumed. */

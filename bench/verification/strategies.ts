@@ -1,6 +1,7 @@
 /** The detection rate and the profit of cheating strategies, from simulated islands and measured verdicts. */
+
+import { MAX_ROUNDING_SHARE } from '../../src/coordinator/run/verification/steps/judge-gradient.ts';
 import type { Numerics } from '../../src/ml/training/step-record.ts';
-import { MAX_ROUNDING_SHARE } from '../../src/run/verification/steps/judge-gradient.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
 import type { MeasuredShortcut } from './checks.ts';

@@ -1,22 +1,22 @@
 /** Opens a real base model with LoRA, and starts the islands' engines on it as an island does. */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { frozenFile, initialParameters } from '../../src/coordinator/run/prepare/parameters.ts';
+import { type BuiltinRun, prepareRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
+import type { VerifiedRun } from '../../src/coordinator/run/verification/steps/gradient-engine.ts';
 import type { Batch } from '../../src/data/batches.ts';
+import { pack } from '../../src/exchange/outer/fragments/fragments.ts';
 import type { Assignment } from '../../src/island/core/trainer-interface.ts';
 import { recordingOf } from '../../src/island/features/verification/retained-steps.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { createPyTorchEngine } from '../../src/island/node/trainer/pytorch-engine.ts';
 import { openParameters } from '../../src/island/trainer/assigned-parameters.ts';
 import { createEmbeddedEngine } from '../../src/island/trainer/embedded-engine.ts';
+import { trainingOf } from '../../src/ml/layout/layout.ts';
 import type { PyTorchChoice } from '../../src/ml/pytorch/engine-choice.ts';
 import type { Numerics, StepRecord } from '../../src/ml/training/step-record.ts';
 import type { TrainingEngine } from '../../src/ml/training/training-engine.ts';
-import { trainingOf } from '../../src/model-layout/layout.ts';
-import { pack } from '../../src/outer/fragments/fragments.ts';
-import { frozenFile, initialParameters } from '../../src/run/prepare/parameters.ts';
-import { type BuiltinRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
-import type { VerifiedRun } from '../../src/run/verification/steps/gradient-engine.ts';
 import { streamPiecesAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 

@@ -16,7 +16,7 @@ from heliotrope.exchange import EncodedFragment, FragmentExchange
 from heliotrope.protocol.manifest import Fragment, fragments_in
 
 VECTORS = json.loads(
-    (Path(__file__).parents[2] / "src/protocol/vectors/exchange.json").read_text(encoding="utf-8")
+    (Path(__file__).parents[2] / "src/exchange/protocol/vectors/exchange.json").read_text(encoding="utf-8")
 )
 FRAGMENTS = fragments_in(VECTORS["manifest"])
 

@@ -11,13 +11,13 @@ const root = path.resolve(import.meta.dirname, '../..');
 const folder = path.join(root, 'dist/web');
 /** The bundle's inputs. A change to any of them triggers a rebuild. */
 const SOURCES = [
-  ...['web', 'src/util/format.ts', 'src/run/views/island-page.ts', 'src/api-schemas', 'package-lock.json'],
+  ...['web', 'src/util/format.ts', 'src/coordinator/run/views/island-page.ts', 'src/api/schemas', 'package-lock.json'],
   // Used by the browser island.
   ...[
     'src/island',
     'src/ml',
-    'src/outer',
-    'src/protocol',
+    'src/exchange/outer',
+    'src/exchange/protocol',
     'src/energy',
     'src/util/errors.ts',
     'src/util/remote-calls.ts',
@@ -86,7 +86,7 @@ export async function buildWeb({ force = false } = {}) {
   }
 }
 
-/** Builds the same pages as a single HTML file, in which each run embeds its data (`src/run/views/write-report.ts`). */
+/** Builds the same pages as a single HTML file, in which each run embeds its data (`src/coordinator/run/views/write-report.ts`). */
 async function buildReport(build, folder) {
   const outDir = `${folder}/report`;
   await build({

@@ -8,9 +8,9 @@ import path from 'node:path';
 import asc from 'assemblyscript/asc';
 
 const TARGETS = {
-  'kernels/codecs.ts': 'src/outer/codecs/kernels-wasm.ts',
+  'kernels/codecs.ts': 'src/exchange/outer/codecs/kernels-wasm.ts',
   'kernels/adamw.ts': 'src/ml/training/adamw-wasm.ts',
-  'kernels/masks.ts': 'src/privacy/secure-sum/masks-wasm.ts',
+  'kernels/masks.ts': 'src/exchange/privacy/secure-sum/masks-wasm.ts',
   'kernels/merge-lora.ts': 'src/ml/models/merge-half-wasm.ts',
   'kernels/int8.ts': 'src/ml/tensor/int8-wasm.ts',
   'kernels/half.ts': 'src/ml/tensor/half-wasm.ts',

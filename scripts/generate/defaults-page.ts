@@ -1,11 +1,11 @@
 /** docs/reference/defaults.md. Every value comes from resolving a run file, or from the function that a run calls. */
-import { TWO_BIT_COMPATIBLE_KEYS } from '../../src/config/defaults/outer-defaults.ts';
-import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
-import { keyLabel } from '../../src/config/key-names.ts';
+import { TWO_BIT_COMPATIBLE_KEYS } from '../../src/coordinator/config/defaults/outer-defaults.ts';
+import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/coordinator/config/defaults/table-size-defaults.ts';
+import { keyLabel } from '../../src/coordinator/config/key-names.ts';
+import { elasticInnerSteps, fineTuneRates, GAIN_EXPONENT, pretrainingRates } from '../../src/exchange/outer/elastic.ts';
+import { totalStepsOf } from '../../src/exchange/protocol/run-file/job.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { ENCODER_TYPES, MODEL_TYPES, TRANSFORMERS_VERSION } from '../../src/ml/models/model-types.ts';
-import { elasticInnerSteps, fineTuneRates, GAIN_EXPONENT, pretrainingRates } from '../../src/outer/elastic.ts';
-import { totalStepsOf } from '../../src/protocol/run-file/job.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { integer } from '../../src/util/format.ts';
 import { BASE, countedJobOf, jobOf, LORA, RL, recordsJobOf, TABLE, tableJobOf } from './example-jobs.ts';
 import { code, item, page, table, wrap } from './markdown.ts';
@@ -220,7 +220,7 @@ function refusedModelTypes(): readonly string[] {
 }
 
 export const defaultsPage = (): string =>
-  page('Defaults that depend on the run', 'src/config/defaults/ and src/outer/', [
+  page('Defaults that depend on the run', 'src/coordinator/config/defaults/ and src/exchange/outer/', [
     wrap(
       'These tables show what Heliotrope chooses for keys that a run file omits. The [run file reference](run-file.md) describes each key, and has the [default learning rates](run-file.md#default-learning-rates) and the [strategy presets](run-file.md#strategy-presets).',
     ),

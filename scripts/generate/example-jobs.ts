@@ -1,11 +1,11 @@
 /** Resolves example run files for the tables of defaults, as a new run does. No data or model is read. */
-import type { DataFacts } from '../../src/config/defaults/facts.ts';
-import { draftOf, writtenOf } from '../../src/config/draft.ts';
-import { resolve } from '../../src/config/resolve.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import type { RecordSurvey } from '../../src/run/data/record-survey.ts';
-import { withRecordDefaults } from '../../src/run/prepare/data-defaults.ts';
+import type { DataFacts } from '../../src/coordinator/config/defaults/facts.ts';
+import { draftOf, writtenOf } from '../../src/coordinator/config/draft.ts';
+import { resolve } from '../../src/coordinator/config/resolve.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { withRecordDefaults } from '../../src/coordinator/run/prepare/data-defaults.ts';
+import type { RecordSurvey } from '../../src/data/preparation/record-survey.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 
 export const LORA = { model: { base: 'base', lora: {} } };
 export const RL = { rl: { reward: 'exact' } };

@@ -7,7 +7,7 @@ import {
   REFUSED_SETTINGS,
   UNUSED_PATTERN,
   UNUSED_SETTINGS,
-} from '../../src/config/training-arguments.ts';
+} from '../../src/coordinator/config/training-arguments.ts';
 
 export const PYTHON_KEYWORDS_FILE = 'python/src/heliotrope/program/keywords.json';
 

@@ -1,9 +1,9 @@
 /** The tables of defaults in the run file reference. Every value comes from resolving a run file. */
-import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
-import { keyLabel } from '../../src/config/key-names.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/coordinator/config/defaults/table-size-defaults.ts';
+import { keyLabel } from '../../src/coordinator/config/key-names.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
+import { STRATEGY_NAMES } from '../../src/exchange/protocol/run-file/outer-names.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { jobOf, LORA, RL, tableJobOf } from './example-jobs.ts';
 import { code, table, wrap } from './markdown.ts';
 

@@ -1,5 +1,5 @@
 /** Adds the standard key names to a JSON Schema that was generated from a schema with stored names. */
-import { type KeyNames, type KeyPath, renamingsAt } from '../../src/formats/key-names.ts';
+import { type KeyNames, type KeyPath, renamingsAt } from '../../src/util/formats/key-names.ts';
 import type { Schema } from './json-schema.ts';
 
 /** The old name of a key stays valid and is marked deprecated. A mapping may not have both names. */

@@ -4,7 +4,7 @@ import {
   FOREIGN_SETTINGS,
   type ForeignSetting,
   type Rule,
-} from '../../src/config/training-arguments.ts';
+} from '../../src/coordinator/config/training-arguments.ts';
 import { code, page, table, wrap } from './markdown.ts';
 
 const EXAMPLE = `\`\`\`yaml
@@ -50,7 +50,7 @@ const settingsTable = (settings: readonly ForeignSetting[]): string =>
   );
 
 export const trainingArgumentsPage = (): string =>
-  page('From TrainingArguments to a run file', 'src/config/training-arguments.ts', [
+  page('From TrainingArguments to a run file', 'src/coordinator/config/training-arguments.ts', [
     wrap(
       'This page maps the settings of transformers, TRL and PEFT to the keys of a [run file](run-file.md). A run file does not accept these names, because several differ in unit or meaning, but the error for one of them names the key to use. The [Python functions](../guides/notebooks.md#coming-from-trl) translate them. So do `train`, `serve` and `runs submit`, as flags (`--lora_r 4`) or from `--config sft.yaml`.',
     ),

@@ -1,14 +1,20 @@
 /**
- * Generates docs/reference/feature-combinations.md from the table in src/combinations. With `--check`, only verifies
+ * Generates docs/reference/feature-combinations.md from the table in src/exchange/combinations. With `--check`, only verifies
  * that the page is current.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { CONFLICTS, type Conflict, type Outcome } from '../../src/combinations/conflicts.ts';
-import { FEATURES, type FeatureId, IMPLIED, ISLAND_TYPES, RUN_FEATURES } from '../../src/combinations/features.ts';
-import { asSentence, withSetting } from '../../src/combinations/lookup.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { CONFLICTS, type Conflict, type Outcome } from '../../src/exchange/combinations/conflicts.ts';
+import {
+  FEATURES,
+  type FeatureId,
+  IMPLIED,
+  ISLAND_TYPES,
+  RUN_FEATURES,
+} from '../../src/exchange/combinations/features.ts';
+import { asSentence, withSetting } from '../../src/exchange/combinations/lookup.ts';
+import { STRATEGY_NAMES } from '../../src/exchange/protocol/run-file/outer-names.ts';
 import { table } from './markdown.ts';
 
 const PAGE = 'docs/reference/feature-combinations.md';
@@ -90,7 +96,7 @@ function strategyRow(strategy: string): readonly string[] {
 
 const text = `# Feature combinations
 
-<!-- Generated from src/combinations by scripts/generate/write-combinations.ts. Do not edit. -->
+<!-- Generated from src/exchange/combinations by scripts/generate/write-combinations.ts. Do not edit. -->
 
 This page says whether two features work together, and which island types support a feature. Each pair that does
 not combine is listed in [Reasons](#reasons), under one of its two features, so search for both names.

@@ -8,7 +8,7 @@
 import { globSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../src/api/schemas/community.ts';
 import { PROVIDER_OPTIONS, tinyRunFile } from '../../test/compat/cli-process.ts';
 import { freePort } from '../../test/services/ports.ts';
 import { SLOW_STEPS } from '../../test/slow-steps.ts';

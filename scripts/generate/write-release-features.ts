@@ -7,11 +7,11 @@
  */
 import { globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
 import type * as Cache from '../../src/island/node/storage/base-cache.ts';
 import type * as Files from '../../src/island/node/storage/base-file.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
 import type { CliProcess } from '../../test/compat/cli-process.ts';
 import { joinCommands, NOVEL, RUN_FILES, type RunName, startNovelHub } from '../../test/compat/feature-runs.ts';
 import { NF4, originalValues, SHAPES } from '../../test/compat/quantized-base.ts';

@@ -7,10 +7,10 @@
  */
 import path from 'node:path';
 import type * as Copy from '../../src/cli/archive/installed-copy.ts';
-import type * as Definition from '../../src/provider/service/definition.ts';
-import type * as Services from '../../src/provider/service.ts';
-import type * as Install from '../../src/provider/setup/install-service.ts';
-import type * as Suspend from '../../src/provider/setup/suspend-service.ts';
+import type * as Definition from '../../src/energy/provider/service/definition.ts';
+import type * as Services from '../../src/energy/provider/service.ts';
+import type * as Install from '../../src/energy/provider/setup/install-service.ts';
+import type * as Suspend from '../../src/energy/provider/setup/suspend-service.ts';
 import { writeProgram, writeServiceManager } from '../../test/compat/home-archive.ts';
 import type * as Launchers from '../build/launchers.mjs';
 import { Writer } from './release-writer.ts';
@@ -23,10 +23,10 @@ const fail = (warning: string): never => {
 
 try {
   const copy = await writer.load<typeof Copy>('src/cli/archive/installed-copy.ts');
-  const { commandFile } = await writer.load<typeof Definition>('src/provider/service/definition.ts');
-  const { serviceRunning } = await writer.load<typeof Services>('src/provider/service.ts');
-  const { installService, PROGRAM } = await writer.load<typeof Install>('src/provider/setup/install-service.ts');
-  const { suspendService } = await writer.load<typeof Suspend>('src/provider/setup/suspend-service.ts');
+  const { commandFile } = await writer.load<typeof Definition>('src/energy/provider/service/definition.ts');
+  const { serviceRunning } = await writer.load<typeof Services>('src/energy/provider/service.ts');
+  const { installService, PROGRAM } = await writer.load<typeof Install>('src/energy/provider/setup/install-service.ts');
+  const { suspendService } = await writer.load<typeof Suspend>('src/energy/provider/setup/suspend-service.ts');
   const { launchersFor } = await writer.load<typeof Launchers>('scripts/build/launchers.mjs');
   const [state, site, { version }] = [at('home'), at('home/site'), writer.release];
   await writer.start('provide --yes --lat 48 --lon 8 --time-zone Europe/Berlin --pv-peak 8kW'.split(' ')).succeeds();

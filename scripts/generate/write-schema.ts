@@ -5,14 +5,14 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { runFileSchema } from '../../src/config/run-file.ts';
+import { islandsSchema } from '../../src/api/plan/islands-file.ts';
+import { homesSchema } from '../../src/api/simulate/homes/homes-file.ts';
+import { worldSchema } from '../../src/api/simulate/world-file.ts';
+import { runFileSchema } from '../../src/coordinator/config/run-file.ts';
+import { templateSchema } from '../../src/energy/meters/template/schema.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { keyNamesOf } from '../../src/formats/key-names.ts';
-import { templateSchema } from '../../src/meters/template/schema.ts';
-import { islandsSchema } from '../../src/plan/islands-file.ts';
-import { homesSchema } from '../../src/simulate/homes/homes-file.ts';
-import { worldSchema } from '../../src/simulate/world-file.ts';
 import { ALIASES } from '../../src/util/aliases.ts';
+import { keyNamesOf } from '../../src/util/formats/key-names.ts';
 import type { Schema } from './json-schema.ts';
 import { withAliases } from './schema-aliases.ts';
 

@@ -6,8 +6,8 @@
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { findModel } from '../../src/coordinator/run-folder/find-model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
-import { findModel } from '../../src/run-folder/find-model.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /** The lexicographer files from number 4 on, as in lexnames(5WN). Number 3 holds the 51 roots of the hierarchy. */

@@ -7,7 +7,7 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { KERNEL_PACKAGES } from '../../src/accelerator/install/builds.ts';
+import { KERNEL_PACKAGES } from '../../src/ml/accelerator/install/builds.ts';
 import { PYTHON } from './python.mjs';
 
 const folder = path.resolve(import.meta.dirname, '../../.heliotrope/kernels');

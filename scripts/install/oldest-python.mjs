@@ -7,7 +7,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { MIN_PYTHON, PACKAGES } from '../../src/accelerator/install/builds.ts';
+import { MIN_PYTHON, PACKAGES } from '../../src/ml/accelerator/install/builds.ts';
 import { installWithUv } from './uv.mjs';
 
 const root = path.resolve(import.meta.dirname, '../..');

@@ -2,7 +2,7 @@
  * Installs PyTorch, related training libraries and the Python test tools from PyPI into `.heliotrope/python` (several
  * GB). They are used by local islands, tests and benchmarks, and as independent references.
  */
-import { PACKAGES } from '../../src/accelerator/install/builds.ts';
+import { PACKAGES } from '../../src/ml/accelerator/install/builds.ts';
 import { PYTHON, preparePython } from './python.mjs';
 
 export { PYTHON };

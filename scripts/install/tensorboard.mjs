@@ -1,4 +1,4 @@
-/** Installs TensorBoard from PyPI into an environment of its own, for test/run/trackers/tensorboard.test.ts. */
+/** Installs TensorBoard from PyPI into an environment of its own, for test/coordinator/run/trackers/tensorboard.test.ts. */
 import { pythonProgram } from './own-environment.mjs';
 
 const { find, main } = pythonProgram('tensorboard', ['tensorboard==2.22.0']);

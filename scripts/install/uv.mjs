@@ -17,8 +17,8 @@ export const installWithUv = (python, args) =>
 
 /** @type {(python: string, ...args: string[]) => Promise<void>} */
 async function install(python, ...args) {
-  const { readIndexSettings } = await import('../../src/accelerator/install/index-settings.ts');
-  const { fetchUv, runUv } = await import('../../src/accelerator/install/uv.ts');
+  const { readIndexSettings } = await import('../../src/ml/accelerator/install/index-settings.ts');
+  const { fetchUv, runUv } = await import('../../src/ml/accelerator/install/uv.ts');
   // uv and its cache are on the file system of the environments, so that it links files instead of copying them.
   process.env.HELIOTROPE_HOME = path.resolve(import.meta.dirname, '../../.heliotrope/uv');
   const settings = readIndexSettings();

@@ -48,7 +48,7 @@ export const EXPECTED_SKIPS: readonly ExpectedSkip[] = [
     reason: 'The tests do not install an init system.',
   },
   {
-    file: 'test/outer/codecs.test.ts',
+    file: 'test/exchange/outer/codecs.test.ts',
     name: /int2.* idempotent/,
     reason: 'Each round trip shrinks the levels of int2.',
   },

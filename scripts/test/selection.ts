@@ -96,7 +96,7 @@ function matching(filters: readonly string[], tests: readonly string[]): string[
   const remedy =
     /(^|\/)real(\/|$)/.test(unknown) && !tests[0]?.startsWith('test/real/')
       ? 'Use `npm run test:real -- PATH`.'
-      : 'Give a part of its path, such as test/outer.';
+      : 'Give a part of its path, such as test/exchange/outer.';
   throw new Error(`No test file of this suite matches "${unknown}". ${remedy}`);
 }
 

@@ -18,7 +18,7 @@ export const JOURNEYS: readonly string[] = [
   'test/e2e/bases.test.ts',
   'test/e2e/commands.test.ts',
   'test/e2e/delivery.test.ts',
-  'test/rl/runs.test.ts',
+  'test/coordinator/rl/runs.test.ts',
   // A federation.
   'test/e2e/secure-aggregation.test.ts',
   'test/e2e/federated-learning.test.ts',
@@ -26,7 +26,7 @@ export const JOURNEYS: readonly string[] = [
   // A paid job.
   'test/e2e/community-quickstart.test.ts',
   'test/e2e/market.test.ts',
-  'test/client/tenant.test.ts',
+  'test/api/client/tenant.test.ts',
   // A home.
   'test/e2e/home.test.ts',
   'test/e2e/home-commands.test.ts',
@@ -36,7 +36,7 @@ export const JOURNEYS: readonly string[] = [
 const REPOSITORY_CHECKS: readonly string[] = [
   'test/docs.test.ts',
   'test/no-text-matching.test.ts',
-  'test/combinations/validation.test.ts',
+  'test/exchange/combinations/validation.test.ts',
   'test/compat/public-interface.test.ts',
   'test/scripts/tiers.test.ts',
 ];
@@ -46,7 +46,7 @@ const NEVER_FAST: readonly string[] = [
   // Downloads a model from the Hugging Face Hub.
   'test/e2e/real-base.test.ts',
   // Runs `ps`, which minimal systems lack.
-  'test/provider/process-load.test.ts',
+  'test/energy/provider/process-load.test.ts',
 ];
 
 export const isPython = (file: string): boolean => file.endsWith('.py');

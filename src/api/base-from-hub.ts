@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
-import type { DataAccess } from '../data-loading/data-access.ts';
-import { readHubBase } from '../hub/base-ranges.ts';
-import { isOffline } from '../hub/local-cache.ts';
-import { placeOfModel } from '../hub/model.ts';
+import { readHubBase } from '../data/hub/base-ranges.ts';
+import { isOffline } from '../data/hub/local-cache.ts';
+import { placeOfModel } from '../data/hub/model.ts';
+import type { DataAccess } from '../data/loading/data-access.ts';
+import { isLoopback } from '../exchange/net/address.ts';
 import type { NodeIslandOptions } from '../island/node/run-island.ts';
-import { isLoopback } from '../net/address.ts';
 
 /** Private IPv4 ranges (RFC 1918), link-local IPv6 and multicast DNS. A VPN's 100.64.0.0/10 crosses the internet. */
 const LAN_HOST = /^(10\.\d+|192\.168|172\.(1[6-9]|2\d|3[01]))\.\d+\.\d+$|^fe80:|\.local$/;

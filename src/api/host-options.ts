@@ -1,7 +1,7 @@
-import type { Served } from '../listener/addresses.ts';
-import type { TlsOptions } from '../listener/tls.ts';
-import { isLoopback } from '../net/address.ts';
-import { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
+import { isLoopback } from '../exchange/net/address.ts';
+import { BandwidthLimiter } from '../exchange/net/bandwidth-limiter.ts';
+import type { Served } from '../host/listener/addresses.ts';
+import type { TlsOptions } from '../host/listener/tls.ts';
 import { siteFolder } from '../util/state-folder.ts';
 
 /** Options of `serve` for the stores that several hosts share. */

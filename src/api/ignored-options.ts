@@ -2,8 +2,8 @@
  * The options that have no effect in some modes of their command, for the CLI and the public API. They cause
  * warnings. A test requires that every option of every command is classified.
  */
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { runKindOf } from '../protocol/run-file/run-kind.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../exchange/protocol/run-file/run-kind.ts';
 import { type NoEffectRule, noEffectWarnings } from '../util/no-effect.ts';
 
 /** All option values, including defaults, and the command's first `argument`. */

@@ -1,14 +1,14 @@
 /** `join` with a verifier's link: this machine recomputes the host's checks of rented islands, and trains nothing. */
 
 import { availableParallelism } from 'node:os';
-import { countPyTorchGpus, requirePyTorch } from '../engine-choice/local-devices.ts';
+import { installedPackages } from '../coordinator/run/verification/host-ability.ts';
+import { GradientThread } from '../coordinator/run/verification/steps/gradient-thread.ts';
+import { runVerifier } from '../coordinator/run/verification/trusted/run-verifier.ts';
+import type { VerifierLink } from '../coordinator/run/verification/trusted/wire.ts';
+import { openIslandLink } from '../energy/provider/bandwidth-limits.ts';
 import { BaseCache, baseCacheFolder } from '../island/node/storage/base-cache.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
-import { openIslandLink } from '../provider/bandwidth-limits.ts';
-import { installedPackages } from '../run/verification/host-ability.ts';
-import { GradientThread } from '../run/verification/steps/gradient-thread.ts';
-import { runVerifier } from '../run/verification/trusted/run-verifier.ts';
-import type { VerifierLink } from '../run/verification/trusted/wire.ts';
+import { countPyTorchGpus, requirePyTorch } from '../ml/engine-choice/local-devices.ts';
 import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { baseFromHub } from './base-from-hub.ts';

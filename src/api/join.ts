@@ -13,17 +13,17 @@
 
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { loadOrCreateIdentity } from '../config/identity-file.ts';
-import { requireConsent } from '../data-loading/site-consent.ts';
-import { runWithFallback } from '../engine-choice/run-with-fallback.ts';
-import { withoutRepeats } from '../engine-choice/select-engine.ts';
+import { loadOrCreateIdentity } from '../coordinator/config/identity-file.ts';
+import { readVerifierLink } from '../coordinator/run/verification/trusted/wire.ts';
+import { requireConsent } from '../data/loading/site-consent.ts';
+import { openIslandLink } from '../energy/provider/bandwidth-limits.ts';
+import { afterLastUpload, withLastUpload } from '../energy/provider/last-upload.ts';
+import { readSiteFile, withMachineLimits } from '../energy/provider/site-file.ts';
 import { runWithRejoins } from '../island/node/rejoin.ts';
 import type { SessionStatus } from '../island/node/run-island.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
-import { openIslandLink } from '../provider/bandwidth-limits.ts';
-import { afterLastUpload, withLastUpload } from '../provider/last-upload.ts';
-import { readSiteFile, withMachineLimits } from '../provider/site-file.ts';
-import { readVerifierLink } from '../run/verification/trusted/wire.ts';
+import { runWithFallback } from '../ml/engine-choice/run-with-fallback.ts';
+import { withoutRepeats } from '../ml/engine-choice/select-engine.ts';
 import { VERSION } from '../util/package.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { baseFromHub } from './base-from-hub.ts';

@@ -5,19 +5,19 @@
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
 import { z } from 'zod';
-import { SIMULATED_WORLD } from '../api-schemas/simulation-label.ts';
-import type { RunBundle } from '../client/transfers.ts';
-import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../engine-choice/options.ts';
-import { keyNamesOf, withStoredNames } from '../formats/key-names.ts';
-import { islandsSchema } from '../plan/islands-file.ts';
-import type { Summary } from '../report/summary.ts';
+import type { Summary } from '../coordinator/report/summary.ts';
+import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../ml/engine-choice/options.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
+import { keyNamesOf, withStoredNames } from '../util/formats/key-names.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { PUBLIC_ADDRESS, WEB_ORIGIN } from './address-patterns.ts';
+import type { RunBundle } from './client/transfers.ts';
 import { asCommandOptions } from './command-options.ts';
 import type { OperationContext } from './context.ts';
 import { optionWarnings } from './ignored-options.ts';
+import { islandsSchema } from './plan/islands-file.ts';
+import { SIMULATED_WORLD } from './schemas/simulation-label.ts';
 import type { OperationName } from './task.ts';
 import type * as api from './types.ts';
 
@@ -177,7 +177,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const homes =
       options.homes === undefined
         ? undefined
-        : (await import('../launch/simulated/run-in-homes.ts')).runInHomes(options);
+        : (await import('./launch/simulated/run-in-homes.ts')).runInHomes(options);
     const { file, ...resume } = await runSourceOf(withUniqueName(input), homes?.islands ?? options.islands);
     const training = { ...options, ...resume };
     const runFile = loadTrainable(file, training, runs);
@@ -199,7 +199,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const { file, ...resume } = await runSourceOf(input, chosen.islands);
     for (const warning of optionWarnings('serve', file, { ...chosen, ...resume })) context.notify(warning);
     const options = { ...SERVE_DEFAULTS, ...chosen, ...resume };
-    const run = file && (await import('../config/run-file.ts')).loadRun(file);
+    const run = file && (await import('../coordinator/config/run-file.ts')).loadRun(file);
     const source = runOriginOf(run, options, context);
     if (source === 'finished') return storedResult(run!, context.runs);
     const summary = await serveRun(source, options, context, {
@@ -275,7 +275,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   },
 
   async bundleRun(input): Promise<RunBundle> {
-    return (await import('../client/run-bundle.ts')).bundleRun(parse(document, input, 'run'));
+    return (await import('./client/run-bundle.ts')).bundleRun(parse(document, input, 'run'));
   },
 
   async loadRunFile(input, given): Promise<api.RunConfig> {

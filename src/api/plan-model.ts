@@ -1,8 +1,9 @@
 /** Sizes the model that `plan` is asked about. */
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { openModel } from '../config/model-chain.ts';
-import { readSource } from '../config/source-file.ts';
+import { openModel } from '../coordinator/config/model-chain.ts';
+import { readSource } from '../coordinator/config/source-file.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
 import { activeParameters, type BaseFormat, memoryWorkloadOf } from '../island/core/model-cost.ts';
 import { type ConfigReader, configReader } from '../ml/models/config-reader.ts';
 import { quantizationOf } from '../ml/models/dequantize.ts';
@@ -16,12 +17,11 @@ import {
   withContext,
 } from '../ml/models/model.ts';
 import { countParameters, trainable } from '../ml/tensor/parameters.ts';
-import { NF4_BYTES } from '../plan/engine-memory.ts';
-import { holdingBytes } from '../plan/gpu-plan.ts';
-import type { ModelSize } from '../plan/index.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { parseAmount } from '../util/format.ts';
+import { NF4_BYTES } from './plan/engine-memory.ts';
+import { holdingBytes } from './plan/gpu-plan.ts';
+import type { ModelSize } from './plan/index.ts';
 
 export interface ModelOptions {
   /** The rank of a LoRA fine-tune. `quantization` implies one. */

@@ -1,7 +1,10 @@
 /** Estimates from scaling laws and link speeds, for `heliotrope plan` and the public `plan`. */
 
-import { readSource } from '../config/source-file.ts';
-import type { FoundPlan, Verdict } from '../plan/index.ts';
+import { readSource } from '../coordinator/config/source-file.ts';
+import { FITTED_RANGE, lossWarning } from '../coordinator/report/plan-text.ts';
+import { HelioError } from '../util/errors.ts';
+import type { OperationContext } from './context.ts';
+import type { FoundPlan, Verdict } from './plan/index.ts';
 import {
   type DescribedIslands,
   findPlan,
@@ -13,10 +16,7 @@ import {
   MEASURED_NUMBERS_PER_S,
   parseIslands,
   type Question,
-} from '../plan/index.ts';
-import { FITTED_RANGE, lossWarning } from '../report/plan-text.ts';
-import { HelioError } from '../util/errors.ts';
-import type { OperationContext } from './context.ts';
+} from './plan/index.ts';
 import { type ModelOptions, sizeOf } from './plan-model.ts';
 import type { PlanResult } from './types.ts';
 

@@ -3,16 +3,16 @@
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
-import { withSettingLine } from '../config/checks/setting-lines.ts';
-import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
-import { isMapping } from '../config/defaults/table-defaults.ts';
-import { awaitsData } from '../config/draft.ts';
-import { movePaths, portableTokenizer } from '../config/job-paths.ts';
-import { storedKeyIn } from '../config/key-names.ts';
-import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
-import { GENERATED_HEADER } from '../config/source-file.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { readRunFileAndBase } from '../run-folder/find-model.ts';
+import { withSettingLine } from '../coordinator/config/checks/setting-lines.ts';
+import { withImageShorthand } from '../coordinator/config/defaults/image-shorthand.ts';
+import { isMapping } from '../coordinator/config/defaults/table-defaults.ts';
+import { awaitsData } from '../coordinator/config/draft.ts';
+import { movePaths, portableTokenizer } from '../coordinator/config/job-paths.ts';
+import { storedKeyIn } from '../coordinator/config/key-names.ts';
+import { resolveRunFile, writeRunFile } from '../coordinator/config/run-file.ts';
+import { GENERATED_HEADER } from '../coordinator/config/source-file.ts';
+import { readRunFileAndBase } from '../coordinator/run-folder/find-model.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { LocatedError } from '../util/located-error.ts';
@@ -33,8 +33,8 @@ export async function loadRunConfig(file: string): Promise<RunConfig> {
 
 /** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
 async function withDataDefaults(job: Job, folder: string): Promise<Job> {
-  const { prepareRun } = await import('../run/prepare/prepare-run.ts');
-  const { withLocalIslands } = await import('../engine-choice/local-islands.ts');
+  const { prepareRun } = await import('../coordinator/run/prepare/prepare-run.ts');
+  const { withLocalIslands } = await import('../ml/engine-choice/local-islands.ts');
   try {
     const prepared = await prepareRun(await withLocalIslands(job), folder);
     return { ...prepared.job, model: job.model, sample: job.sample };

@@ -1,4 +1,4 @@
-import { comparisonLines } from '../model-metrics/comparison.ts';
+import { comparisonLines } from '../ml/metrics/comparison.ts';
 import { HelioError } from '../util/errors.ts';
 
 interface Options {
@@ -21,7 +21,7 @@ export async function showComparison(
   signal: AbortSignal,
 ): Promise<void> {
   if (data === undefined || compare === false || quiet === true) return;
-  const { compareWithLocal, isComparable } = await import('../artifacts/model/compare-with-local.ts');
+  const { compareWithLocal, isComparable } = await import('../ml/artifacts/model/compare-with-local.ts');
   const command = `heliotrope eval ${folder} --compare --data YOUR_DATA`;
   try {
     if (!isComparable(folder)) return;

@@ -3,29 +3,29 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument } from 'yaml';
-import { checkOuter } from '../config/checks/outer-checks.ts';
-import { checkTrafficCap } from '../config/checks/traffic-checks.ts';
-import { parseRunFile, resolveJob } from '../config/run-file.ts';
-import { readSource } from '../config/source-file.ts';
-import { WorldFolder } from '../launch/simulated/world-folder.ts';
-import { surroundingsOf } from '../launch/simulated/world-surroundings.ts';
-import { targetUpdates } from '../outer/sampling.ts';
-import { maxRoundsOf } from '../outer/traffic.ts';
-import { effectiveTokens } from '../plan/index.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { writeReport } from '../run/views/write-report.ts';
-import { parseSpeed } from '../simulate/homes/site-clock.ts';
+import { checkOuter } from '../coordinator/config/checks/outer-checks.ts';
+import { checkTrafficCap } from '../coordinator/config/checks/traffic-checks.ts';
+import { parseRunFile, resolveJob } from '../coordinator/config/run-file.ts';
+import { readSource } from '../coordinator/config/source-file.ts';
+import { writeReport } from '../coordinator/run/views/write-report.ts';
+import { targetUpdates } from '../exchange/outer/sampling.ts';
+import { maxRoundsOf } from '../exchange/outer/traffic.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
+import { HelioError } from '../util/errors.ts';
+import { integer } from '../util/format.ts';
+import { tryOptionalOutput } from '../util/optional-output.ts';
+import { WorldFolder } from './launch/simulated/world-folder.ts';
+import { surroundingsOf } from './launch/simulated/world-surroundings.ts';
+import { effectiveTokens } from './plan/index.ts';
+import { parseSpeed } from './simulate/homes/site-clock.ts';
 import {
   equalFragments,
   type SimulateWorldOptions,
   type SimulationProgress,
   simulateWorld,
-} from '../simulate/simulation.ts';
-import type { CurvePoint, SimulationObserver, WorldDescription, WorldOutcome } from '../simulate/world/description.ts';
-import { membersOf, parseWorld, type WorldFile, worldOf } from '../simulate/world-file.ts';
-import { HelioError } from '../util/errors.ts';
-import { integer } from '../util/format.ts';
-import { tryOptionalOutput } from '../util/optional-output.ts';
+} from './simulate/simulation.ts';
+import type { CurvePoint, SimulationObserver, WorldDescription, WorldOutcome } from './simulate/world/description.ts';
+import { membersOf, parseWorld, type WorldFile, worldOf } from './simulate/world-file.ts';
 
 export interface SimulateOptions {
   readonly out?: string;
@@ -70,7 +70,7 @@ export async function simulateSource(source: string, file: string, options: Simu
   const elapsedS = (): number => (performance.now() - startedMs) / 1_000;
   if ('train' in world) {
     // Imported lazily, because this module loads the training engine.
-    const { trainInWorld } = await import('../launch/simulated/train-in-world.ts');
+    const { trainInWorld } = await import('./launch/simulated/train-in-world.ts');
     const outcome = await trainInWorld(world, file, out, hooks);
     return { world, outcome, seconds: elapsedS(), report: undefined };
   }

@@ -1,6 +1,6 @@
 /** The child process of `task.ts`: runs one operation, sends its events and its result, and exits. */
 import path from 'node:path';
-import { addPluginRules } from '../outer/plugin-rules.ts';
+import { addPluginRules } from '../exchange/outer/plugin-rules.ts';
 import { HelioError } from '../util/errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
 import { asHelioError } from './known-error.ts';

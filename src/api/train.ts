@@ -3,29 +3,35 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { countsOf } from '../config/checks/memory-checks.ts';
-import { isClassifierRun } from '../config/classifier-job.ts';
-import { startsWithFirstIsland, usesIslandPerDevice } from '../config/draft.ts';
-import { readFolderConfig } from '../config/model-chain.ts';
-import { type LoadedRun, loadRun, type ReadRun, type RunFileSource, storedJobOf } from '../config/run-file.ts';
-import { countLocalDevices } from '../engine-choice/local-devices.ts';
-import { requireLocalMemory } from '../engine-choice/local-islands.ts';
-import type { EngineOptions } from '../engine-choice/options.ts';
-import { selectEngine, withoutRepeats } from '../engine-choice/select-engine.ts';
-import { EMBEDDED_CPU, selectionArguments } from '../engine-choice/selection.ts';
-import { transformersProblem } from '../engine-choice/transformers-version.ts';
-import { fetchHubConfig, hubNameOf, placeOfModel } from '../hub/model.ts';
-import { findPython } from '../launch/local/find-python.ts';
-import { type LocalRun, runLocally } from '../launch/local/local-run.ts';
-import type { RunInHomes } from '../launch/simulated/run-in-homes.ts';
+import { countsOf } from '../coordinator/config/checks/memory-checks.ts';
+import { isClassifierRun } from '../coordinator/config/classifier-job.ts';
+import { startsWithFirstIsland, usesIslandPerDevice } from '../coordinator/config/draft.ts';
+import { readFolderConfig } from '../coordinator/config/model-chain.ts';
+import {
+  type LoadedRun,
+  loadRun,
+  type ReadRun,
+  type RunFileSource,
+  storedJobOf,
+} from '../coordinator/config/run-file.ts';
+import { findRun } from '../coordinator/run-folder/run-folder.ts';
+import { fetchHubConfig, hubNameOf, placeOfModel } from '../data/hub/model.ts';
+import { pyTorchReason } from '../exchange/protocol/run-file/requirements.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../exchange/protocol/run-file/run-kind.ts';
+import { countLocalDevices } from '../ml/engine-choice/local-devices.ts';
+import { requireLocalMemory } from '../ml/engine-choice/local-islands.ts';
+import type { EngineOptions } from '../ml/engine-choice/options.ts';
+import { selectEngine, withoutRepeats } from '../ml/engine-choice/select-engine.ts';
+import { EMBEDDED_CPU, selectionArguments } from '../ml/engine-choice/selection.ts';
+import { transformersProblem } from '../ml/engine-choice/transformers-version.ts';
 import { needsPyTorch, titleOf } from '../ml/models/model.ts';
-import { pyTorchReason } from '../protocol/run-file/requirements.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { runKindOf } from '../protocol/run-file/run-kind.ts';
-import { findRun } from '../run-folder/run-folder.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import type { OperationContext } from './context.ts';
+import { findPython } from './launch/local/find-python.ts';
+import { type LocalRun, runLocally } from './launch/local/local-run.ts';
+import type { RunInHomes } from './launch/simulated/run-in-homes.ts';
 import type { TrainEvent } from './types.ts';
 
 export interface LocalTraining extends EngineOptions {

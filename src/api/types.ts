@@ -3,17 +3,17 @@
  * their names. `scripts/generate/write-api-reference.ts` generates the reference from these comments.
  */
 import type { z } from 'zod';
-import type { Simulation } from '../api-schemas/simulation-label.ts';
-import type { WithEitherName } from '../formats/key-names.ts';
-import type { MeterFactory } from '../meters/plugin-meter.ts';
-import type { Rule } from '../outer/averaging/rule.ts';
-import type { Optimizer } from '../outer/optimizers/optimizer.ts';
-import type { DescribedIslands, FoundPlan, LossRange, Question, Verdict } from '../plan/index.ts';
-import type { runFileSchemaOf } from '../protocol/run-file/run-file.ts';
-import type { ServeLine } from '../report/records.ts';
-import type { Summary } from '../report/summary.ts';
-import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
-import type { worldSchema } from '../simulate/world-file.ts';
+import type { ServeLine } from '../coordinator/report/records.ts';
+import type { Summary } from '../coordinator/report/summary.ts';
+import type { MeterFactory } from '../energy/meters/plugin-meter.ts';
+import type { Rule } from '../exchange/outer/averaging/rule.ts';
+import type { Optimizer } from '../exchange/outer/optimizers/optimizer.ts';
+import type { runFileSchemaOf } from '../exchange/protocol/run-file/run-file.ts';
+import type { WithEitherName } from '../util/formats/key-names.ts';
+import type { DescribedIslands, FoundPlan, LossRange, Question, Verdict } from './plan/index.ts';
+import type { Simulation } from './schemas/simulation-label.ts';
+import type { CurvePoint, WorldOutcome } from './simulate/world/description.ts';
+import type { worldSchema } from './simulate/world-file.ts';
 
 type RunFileInput = WithEitherName<z.input<ReturnType<typeof runFileSchemaOf>>, 'run file'>;
 

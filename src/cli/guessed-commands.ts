@@ -31,7 +31,7 @@ export async function withOwnCommand(args: readonly string[]): Promise<readonly 
 async function chatCommand(verb: string, name: string | undefined, runs: string): Promise<string | undefined> {
   if (!['run', 'serve'].includes(verb) || name === undefined || /^-|^help$|\.ya?ml$/i.test(name)) return undefined;
   if (orUndefined(() => !statSync(name).isDirectory())) return undefined;
-  const { findRun } = await import('../run-folder/run-folder.ts');
+  const { findRun } = await import('../coordinator/run-folder/run-folder.ts');
   const folder = orUndefined(() => findRun(runs, name));
   if (verb === 'run') return folder !== undefined || name.includes('/') ? 'chat' : undefined;
   const { outcomeOf } = await import('./common/run-outcome.ts');

@@ -2,7 +2,7 @@ import { flushCompileCache } from 'node:module';
 import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
 import { asHelioError } from '../api/known-error.ts';
-import { withLateArguments } from '../launch/local/early-start.ts';
+import { withLateArguments } from '../api/launch/local/early-start.ts';
 import { withCommandPrefix } from '../util/command-prefix.ts';
 import { HelioError } from '../util/errors.ts';
 import { withoutErrorLabel } from '../util/foreign-errors.ts';
@@ -51,7 +51,8 @@ function explain(error: unknown, argv: readonly string[]): number {
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let status = 0;
   try {
-    if (process.env.HELIOTROPE_PLUGINS) (await import('../outer/plugin-rules.ts')).addPluginRules(await loadPlugins());
+    if (process.env.HELIOTROPE_PLUGINS)
+      (await import('../exchange/outer/plugin-rules.ts')).addPluginRules(await loadPlugins());
     const args = await withOwnCommand(argv.slice(2));
     const program = programWith(await loadCommands(args), (result) => {
       status = result;

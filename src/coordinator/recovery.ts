@@ -1,4 +1,4 @@
-import type { OuterRates } from '../outer/strategies.ts';
+import type { OuterRates } from '../exchange/outer/strategies.ts';
 import { HelioError } from '../util/errors.ts';
 import type { Effect, RunRecord } from './core/events.ts';
 import { afterMerge, initialState } from './core/lifecycle/phases.ts';

@@ -1,11 +1,11 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getRequestListener } from '@hono/node-server';
-import type { Listener } from '../net/listener.ts';
-import type { Traffic } from '../net/traffic-counter.ts';
-import { rowsPerStep } from '../protocol/delivery.ts';
-import type { LinkQuality } from '../protocol/link-quality.ts';
-import type { ExplainedStatus } from '../protocol/status.ts';
+import type { Listener } from '../exchange/net/listener.ts';
+import type { Traffic } from '../exchange/net/traffic-counter.ts';
+import { rowsPerStep } from '../exchange/protocol/delivery.ts';
+import type { LinkQuality } from '../exchange/protocol/link-quality.ts';
+import type { ExplainedStatus } from '../exchange/protocol/status.ts';
 import type { HelioError } from '../util/errors.ts';
 import { readiness } from './api/host-routes.ts';
 import { coordinatorApi } from './api/http.ts';

@@ -1,8 +1,8 @@
 /** Writes a Parquet row as JSON that keeps the types of its numbers and the order of its fields. */
 
 import type { SchemaTree } from 'hyparquet';
-import { floatText } from '../formats/exact-json.ts';
-import { shortestSingle } from '../formats/single-precision.ts';
+import { floatText } from '../util/formats/exact-json.ts';
+import { shortestSingle } from '../util/formats/single-precision.ts';
 
 /** An empty field of the rows with tools, whose nulls may stand for omitted keys (`chat/tool-arguments.ts`). */
 export const PARQUET_FIELD = '(parquet)';

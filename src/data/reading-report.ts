@@ -1,4 +1,4 @@
-import { counted } from '../formats/problems.ts';
+import { counted } from '../util/formats/problems.ts';
 
 /** Limit on distinct findings. They contain field names from the data, so their number is otherwise unbounded. */
 const MAX_FINDINGS = 40;

@@ -1,5 +1,5 @@
-import { plainNumber } from '../formats/exact-json.ts';
 import { tryParseJson } from '../util/attempt.ts';
+import { plainNumber } from '../util/formats/exact-json.ts';
 import { DataError } from './data-keys.ts';
 import { shownName } from './reading-report.ts';
 

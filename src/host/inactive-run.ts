@@ -1,7 +1,7 @@
-import type { RunCommand } from '../api-schemas/commands.ts';
-import type { ExplainedStatus } from '../protocol/status.ts';
-import { explainedStatus } from '../protocol/status.ts';
-import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
+import type { RunCommand } from '../api/schemas/commands.ts';
+import type { RunAction, RunNow, RunSource } from '../coordinator/run/views/run-source.ts';
+import type { ExplainedStatus } from '../exchange/protocol/status.ts';
+import { explainedStatus } from '../exchange/protocol/status.ts';
 import { HelioError } from '../util/errors.ts';
 import { tenantOfRun } from './auth/visitor.ts';
 import { forTenant } from './community/tenant-errors.ts';

@@ -1,15 +1,15 @@
 /** Gives submitted runs their islands: processes on this machine, or islands rented on a market. */
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import type { Placement } from '../api-schemas/commands.ts';
-import { countsOf } from '../config/checks/memory-checks.ts';
-import { selectEngine } from '../engine-choice/select-engine.ts';
-import { selectionArguments } from '../engine-choice/selection.ts';
-import { IslandSupervisor } from '../launch/local/local-run.ts';
+import { IslandSupervisor } from '../api/launch/local/local-run.ts';
+import type { Placement } from '../api/schemas/commands.ts';
+import { countsOf } from '../coordinator/config/checks/memory-checks.ts';
+import { type Coordinator, coordinatorOf, Rental } from '../coordinator/run/market/rental.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
 import { wantsFor } from '../market/agents/tenant/requirements.ts';
 import { parseCredits } from '../market/core/ledger/money.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { type Coordinator, coordinatorOf, Rental } from '../run/market/rental.ts';
+import { selectEngine } from '../ml/engine-choice/select-engine.ts';
+import { selectionArguments } from '../ml/engine-choice/selection.ts';
 import { HelioError } from '../util/errors.ts';
 import { unlessDamaged } from '../util/json-file.ts';
 import { readPlacement, writePlacement } from './new-run/placement-file.ts';

@@ -1,28 +1,28 @@
 import type { IncomingMessage } from 'node:http';
 import { allIslands } from '../coordinator/core/membership/roster.ts';
-import type { HostPort } from '../listener/port.ts';
-import { Refused } from '../listener/refused.ts';
-import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
-import { runEndedSentence } from '../protocol/released-sentences.ts';
-import { runKindOf } from '../protocol/run-file/run-kind.ts';
-import type { ServeLine } from '../report/records.ts';
-import type { Summary } from '../report/summary.ts';
-import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
-import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
-import { type AwaitedRun, type OpenedRun, releaseRun } from '../run/lifecycle/open-run.ts';
-import { type RunHandle, type StartRunOptions, startRun } from '../run/lifecycle/run-handle.ts';
-import { AwaitedModel, uploadInProgressError } from '../run/model-upload/awaited-model.ts';
+import type { ServeLine } from '../coordinator/report/records.ts';
+import type { Summary } from '../coordinator/report/summary.ts';
+import { countFromNow, type SharedCpu } from '../coordinator/run/lifecycle/costs.ts';
+import { AlreadyFinished } from '../coordinator/run/lifecycle/load-state.ts';
+import { type AwaitedRun, type OpenedRun, releaseRun } from '../coordinator/run/lifecycle/open-run.ts';
+import { type RunHandle, type StartRunOptions, startRun } from '../coordinator/run/lifecycle/run-handle.ts';
+import { AwaitedModel, uploadInProgressError } from '../coordinator/run/model-upload/awaited-model.ts';
 import {
   type DescriptionAnswer,
   type ModelMatcher,
   requireInvited,
   takeDescription,
-} from '../run/model-upload/model-description.ts';
-import type { ExternalRun } from '../run/prepare/external/prepare-external.ts';
-import type { PreparedRun } from '../run/prepare/prepare-run.ts';
-import { runIdentity } from '../run-folder/run-identity.ts';
-import { readStoredSummary } from '../run-folder/summary-file.ts';
+} from '../coordinator/run/model-upload/model-description.ts';
+import type { ExternalRun } from '../coordinator/run/prepare/external/prepare-external.ts';
+import type { PreparedRun } from '../coordinator/run/prepare/prepare-run.ts';
+import { runIdentity } from '../coordinator/run-folder/run-identity.ts';
+import { readStoredSummary } from '../coordinator/run-folder/summary-file.ts';
+import { MODEL_AWAITED, RefusedForNow } from '../exchange/protocol/refusal.ts';
+import { runEndedSentence } from '../exchange/protocol/released-sentences.ts';
+import { runKindOf } from '../exchange/protocol/run-file/run-kind.ts';
 import { HelioError } from '../util/errors.ts';
+import type { HostPort } from './listener/port.ts';
+import { Refused } from './listener/refused.ts';
 import { LiveRun } from './live/live-run.ts';
 import { readPlacement } from './new-run/placement-file.ts';
 import { Reader } from './new-run/reader.ts';

@@ -1,21 +1,21 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { loadRun, storedJobOf } from '../config/run-file.ts';
-import { requireFreePort } from '../listener/port.ts';
-import type { ServeLine } from '../report/records.ts';
-import type { Summary } from '../report/summary.ts';
-import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
-import { openRun, type RunOrigin, releaseRun } from '../run/lifecycle/open-run.ts';
-import type { RunHandle } from '../run/lifecycle/run-handle.ts';
-import { requireBucket, WorkerPool, type WorkerPoolOptions } from '../run/merge-workers/pool.ts';
-import { readWorkersStatus, removeWorkersStatus } from '../run/merge-workers/status.ts';
-import { keyWarnings } from '../run/prepare/key-warnings.ts';
-import { refuseIfHosted } from '../run-folder/run-lock.ts';
-import { blobStoreUrlOf } from '../run-folder/stores.ts';
-import { readStoredSummary } from '../run-folder/summary-file.ts';
+import { loadRun, storedJobOf } from '../coordinator/config/run-file.ts';
+import type { ServeLine } from '../coordinator/report/records.ts';
+import type { Summary } from '../coordinator/report/summary.ts';
+import { AlreadyFinished } from '../coordinator/run/lifecycle/load-state.ts';
+import { openRun, type RunOrigin, releaseRun } from '../coordinator/run/lifecycle/open-run.ts';
+import type { RunHandle } from '../coordinator/run/lifecycle/run-handle.ts';
+import { requireBucket, WorkerPool, type WorkerPoolOptions } from '../coordinator/run/merge-workers/pool.ts';
+import { readWorkersStatus, removeWorkersStatus } from '../coordinator/run/merge-workers/status.ts';
+import { keyWarnings } from '../coordinator/run/prepare/key-warnings.ts';
+import { refuseIfHosted } from '../coordinator/run-folder/run-lock.ts';
+import { blobStoreUrlOf } from '../coordinator/run-folder/stores.ts';
+import { readStoredSummary } from '../coordinator/run-folder/summary-file.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
 import { runArgument } from '../util/run-argument.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
+import { requireFreePort } from './listener/port.ts';
 
 export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
   /** The run file of a new run, or the folder of a run to resume. */

@@ -9,11 +9,11 @@
  * Optional features plug in through `features/table.ts`.
  */
 
-import { withheldScores } from '../data-loading/site-consent.ts';
-import { type SiteScores, scoreVector } from '../model-metrics/score-vector.ts';
-import { decodeFloats, type Transfer } from '../protocol/frame.ts';
-import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
-import { holdsOutOwn } from '../protocol/run-file/job.ts';
+import { withheldScores } from '../data/loading/site-consent.ts';
+import { decodeFloats, type Transfer } from '../exchange/protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../exchange/protocol/messages.ts';
+import { holdsOutOwn } from '../exchange/protocol/run-file/job.ts';
+import { type SiteScores, scoreVector } from '../ml/metrics/score-vector.ts';
 import { type Bytes, hold, release } from '../util/floats.ts';
 import { rangePositionOf } from './core/assigned-work.ts';
 import type { CoordinatorConnection, Incoming, IslandPlatform } from './core/platform.ts';

@@ -4,14 +4,14 @@ import { totalProgress } from '../coordinator/core/membership/membership.ts';
 import type { Island } from '../coordinator/core/state.ts';
 import { withSiteResult } from '../coordinator/core/validation/site-quality.ts';
 import { runEnergy } from '../coordinator/features/energy/run-energy.ts';
+import { streamMetrics } from '../coordinator/run-folder/metrics-file.ts';
 import { Downsampler } from '../coordinator/store/downsample.ts';
 import type { RunStore } from '../coordinator/store/run-store.ts';
 import type { StoredRecord } from '../coordinator/store/series.ts';
 import { SqlRunStore } from '../coordinator/store/sql-store.ts';
 import { openSqlite } from '../coordinator/store/sqlite.ts';
 import { agreementPoints } from '../coordinator/store/telemetry.ts';
-import type { Job } from '../protocol/run-file/run-file.ts';
-import { streamMetrics } from '../run-folder/metrics-file.ts';
+import type { Job } from '../exchange/protocol/run-file/run-file.ts';
 
 /** The part of an island's state that can be rebuilt from its records. */
 export interface ReplayedIsland extends Pick<Island, 'status' | 'progress' | 'past' | 'energy' | 'measured'> {

@@ -2,11 +2,16 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
-import { parseRunFile } from '../../src/config/run-file.ts';
-import { openNamedMeter } from '../../src/meters/index.ts';
-import { nesterov } from '../../src/outer/optimizers/momentum.ts';
-import { freshFragment, keepsSecond, OUTER_OPTIMIZERS, outerStepAlong } from '../../src/outer/outer-optimizer.ts';
-import { addPluginRules } from '../../src/outer/plugin-rules.ts';
+import { parseRunFile } from '../../src/coordinator/config/run-file.ts';
+import { openNamedMeter } from '../../src/energy/meters/index.ts';
+import { nesterov } from '../../src/exchange/outer/optimizers/momentum.ts';
+import {
+  freshFragment,
+  keepsSecond,
+  OUTER_OPTIMIZERS,
+  outerStepAlong,
+} from '../../src/exchange/outer/outer-optimizer.ts';
+import { addPluginRules } from '../../src/exchange/outer/plugin-rules.ts';
 import { loadPlugins } from '../../src/util/plugins.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-plugins-'));

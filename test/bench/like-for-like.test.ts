@@ -3,7 +3,7 @@ import { defaultRuleSections } from '../../bench/quality/default-rule.ts';
 import { byteFigures } from '../../bench/quality/report.ts';
 import { WeightAverage } from '../../bench/quality/weight-average.ts';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
 
 it('the default rule has a target for 4, 8 and 16 islands at 1,600 steps', () => {
   const { rows } = defaultRuleSections.find(({ id }) => id === 'default-1600')!;

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { runTrial } from '../../bench/quality/run-trial.ts';
 import { base } from '../../bench/quality/trials.ts';
-import { chooseSettings } from '../../src/outer/strategies.ts';
+import { chooseSettings } from '../../src/exchange/outer/strategies.ts';
 import { firstVariants } from '../soak.ts';
 
 const twoIslands = (outer: object, latencyS = 0) => {

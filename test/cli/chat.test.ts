@@ -7,14 +7,14 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { Conversation, type ConversationOptions } from '../../src/cli/chat/conversation.ts';
 import { listen } from '../../src/cli/common/listen.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
-import { settingsOf } from '../../src/config/run-differences.ts';
+import { settingsOf } from '../../src/coordinator/config/run-differences.ts';
+import { EndedRuns } from '../../src/coordinator/run/views/ended-runs.ts';
+import { lockRun } from '../../src/coordinator/run-folder/run-lock.ts';
 import { hostApi } from '../../src/host/api/api.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { modelSampling } from '../../src/host/inference/model-sampling.ts';
 import { localOpenAiApi } from '../../src/host/openai/local-server.ts';
 import { OPENAI_ADAPTER } from '../../src/host/openai/routes.ts';
-import { EndedRuns } from '../../src/run/views/ended-runs.ts';
-import { lockRun } from '../../src/run-folder/run-lock.ts';
 import { modelText } from '../../src/util/terminal-text.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
 

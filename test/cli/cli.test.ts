@@ -3,12 +3,12 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { lineChart } from '../../bench/pretraining/line-chart.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { editDistance } from '../../src/formats/yaml-document.ts';
-import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { jobSchema } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { COMMANDS, withShippedPaths } from '../../src/util/command-prefix.ts';
 import { ERROR_CODES } from '../../src/util/errors.ts';
 import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/util/format.ts';
+import { editDistance } from '../../src/util/formats/yaml-document.ts';
 
 describe('run file', () => {
   it('needs only one line and has defaults for everything else', () => {

@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { benchmarkReport, trainingFindings } from '../../src/cli/doctor/benchmark-report.ts';
 import { checkEngines } from '../../src/cli/doctor/engine-findings.ts';
 import { benchmarkTraining, progressReporter, trainingRates } from '../../src/cli/doctor/training-benchmark.ts';
-import { EMBEDDED_CPU } from '../../src/engine-choice/selection.ts';
+import { EMBEDDED_CPU } from '../../src/ml/engine-choice/selection.ts';
 import { IS_SOAK } from '../soak.ts';
 
 const NVIDIA = { quality: 'measured', method: 'nvidia-smi' } as const;

@@ -5,7 +5,7 @@ import { runsFolderFinding } from '../../src/cli/commands/doctor.ts';
 import type { Registrar } from '../../src/cli/common/context.ts';
 import type { Finding } from '../../src/cli/doctor/finding.ts';
 import { programWith } from '../../src/cli/load-program.ts';
-import { scratch } from '../run-folder/energy-records.ts';
+import { scratch } from '../coordinator/run-folder/energy-records.ts';
 
 it.each(['--runs', 'HELIOTROPE_RUNS'])('doctor gives a finding, not an error, if %s names a file', async (source) => {
   const file = path.join(scratch(), 'runs');

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { energyFindings } from '../../src/cli/doctor/energy-findings.ts';
-import { raplFinding } from '../../src/meters/index.ts';
+import { raplFinding } from '../../src/energy/meters/index.ts';
 import { httpDevice } from '../services/http-device.ts';
 import { localVtn } from '../services/vtn.ts';
 

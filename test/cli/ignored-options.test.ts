@@ -5,7 +5,7 @@ import type { Command } from 'commander';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { joinedRunWarnings, OPTION_RULES, optionWarnings } from '../../src/api/ignored-options.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
 
 const ADDRESS = 'host port announce trustProxy allowOrigin tlsCert tlsKey';
 const RUN_FLAGS = 'model data lr epochs steps batchSize set settings config';

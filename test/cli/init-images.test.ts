@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { init } from '../../src/cli/commands/init.ts';
-import { readRunFile } from '../../src/config/run-file.ts';
+import { readRunFile } from '../../src/coordinator/config/run-file.ts';
 import { folderWith, grayPng, pattern } from '../fixtures/images/files.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-init-images-'));

@@ -5,11 +5,11 @@ import { gzipSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
-import { outerNotices } from '../../src/config/checks/outer-checks.ts';
-import { readRunFile } from '../../src/config/run-file.ts';
-import { trustedFiles } from '../../src/data-loading/data-files.ts';
-import { openJobCorpus } from '../../src/data-loading/job-data.ts';
-import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
+import { outerNotices } from '../../src/coordinator/config/checks/outer-checks.ts';
+import { readRunFile } from '../../src/coordinator/config/run-file.ts';
+import { trustedFiles } from '../../src/data/loading/data-files.ts';
+import { openJobCorpus } from '../../src/data/loading/job-data.ts';
+import { rowOf, workbookOf } from '../util/formats/workbook-writer.ts';
 
 const DATA = path.resolve(import.meta.dirname, '../../data');
 const NOVEL = readFileSync(path.join(DATA, 'austen/persuasion.txt'), 'utf8');

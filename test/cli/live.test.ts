@@ -2,9 +2,9 @@ import { Writable } from 'node:stream';
 import { describe, expect, it } from 'vitest';
 import { ProgressDisplay } from '../../src/cli/live/progress-display.ts';
 import { TrainingDisplay } from '../../src/cli/live/training-display.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import { NO_PROGRESS } from '../../src/exchange/protocol/messages.ts';
 import { emptyView, fold, stepsDone } from '../../src/host/live/progress.ts';
-import { NO_PROGRESS } from '../../src/protocol/messages.ts';
-import type { LiveRecord } from '../../src/report/records.ts';
 import { Watched } from '../coordinator/watched.ts';
 
 const island = (i: number): string => `island-${i + 1}`;

@@ -4,7 +4,9 @@ import type { Command } from 'commander';
 import { expect, it } from 'vitest';
 import { offerArguments } from '../../src/cli/market/provide.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { earnings } from '../../src/coordinator/run/market/machine-offer.ts';
+import { serviceFor } from '../../src/energy/provider/service.ts';
 import {
   BEGINNING,
   hoursOf,
@@ -14,8 +16,6 @@ import {
   wantsOf,
   withRunFileRequirements,
 } from '../../src/market/agents/tenant/requirements.ts';
-import { serviceFor } from '../../src/provider/service.ts';
-import { earnings } from '../../src/run/market/machine-offer.ts';
 import { ROOT } from '../e2e/command.ts';
 import { OFFER } from '../market/world.ts';
 

@@ -6,9 +6,9 @@ import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { invite } from '../../src/cli/commands/invite.ts';
 import { status } from '../../src/cli/commands/status.ts';
-import { hostFolder, writeHostAddress } from '../../src/listener/host-address.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { signInvitation, writeLink } from '../../src/exchange/protocol/invitation.ts';
+import { hostFolder, writeHostAddress } from '../../src/host/listener/host-address.ts';
 
 /** A mock host that has no local runs and gives a fixed response for runs on other hosts. */
 async function hostThatSays(code: number, answer: object) {

@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { lossRangeOf } from '../../src/api/plan/index.ts';
 import type { PlanOptions } from '../../src/api/plan.ts';
 import { plan } from '../../src/cli/commands/plan.ts';
-import { lossRangeOf } from '../../src/plan/index.ts';
 
 async function printed(model: string, options: Partial<PlanOptions> = {}, json = false): Promise<string> {
   const out = vi.spyOn(process.stdout, 'write').mockReturnValue(true);

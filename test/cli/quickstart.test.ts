@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { secondsPerStep, stepsThatFit } from '../../src/api/launch/estimate/quickstart-length.ts';
 import { exampleWithSteps } from '../../src/cli/commands/quickstart.ts';
 import { withStages } from '../../src/cli/live/stages.ts';
-import { readRunFile } from '../../src/config/run-file.ts';
-import { secondsPerStep, stepsThatFit } from '../../src/launch/estimate/quickstart-length.ts';
+import { readRunFile } from '../../src/coordinator/config/run-file.ts';
 import { openCorpus } from '../shared/open-corpus.ts';
 
 describe("the quickstart's length", () => {

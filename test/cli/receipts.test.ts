@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
 import { receiptsOf } from '../../src/cli/common/run-receipts.ts';
+import { runIdentity } from '../../src/coordinator/run-folder/run-identity.ts';
+import { openStores } from '../../src/coordinator/run-folder/stores.ts';
 import { MAX_RECEIPTS } from '../../src/coordinator/store/receipts.ts';
-import type { Receipt } from '../../src/protocol/receipts.ts';
-import { runIdentity } from '../../src/run-folder/run-identity.ts';
-import { openStores } from '../../src/run-folder/stores.ts';
+import type { Receipt } from '../../src/exchange/protocol/receipts.ts';
 import { newRuns, writeRun } from '../host/api/fixtures.ts';
 
 it('reads every receipt of a run that has more than one page of them', async () => {

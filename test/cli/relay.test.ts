@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { lockRelay, relay } from '../../src/cli/commands/relay.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { signInvitation, writeLink } from '../../src/exchange/protocol/invitation.ts';
 import { hosted, RUN } from '../coordinator/hosted.ts';
 
 it('a relay can run in only one process at a time', () => {

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { Command } from 'commander';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { parse } from 'yaml';
+import { bundleRun } from '../../src/api/client/run-bundle.ts';
 import {
   applyRunFlags,
   type RunFlags,
@@ -14,7 +15,6 @@ import {
 import { withOwnCommand } from '../../src/cli/guessed-commands.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
 import { commandHash, offerToResume, storeCommandHash } from '../../src/cli/train/resume-offer.ts';
-import { bundleRun } from '../../src/client/run-bundle.ts';
 
 const [before, cwd] = [process.cwd(), realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-flags-')))];
 const FILES = {

@@ -1,7 +1,7 @@
 /** The runs behind `features.tar.gz`, shared by the script that writes it and the test that opens it. */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
+import { parquetOf, startDatasetHub } from '../data/hub/dataset-hub.ts';
 
 export const STEPS = { rl: 60, streamed: 300, lora: 10 } as const;
 const TINY = { model: { layers: 1, width: 8, heads: 1 }, context: 16, islands: 1, sample: { tokens: 1 } };

@@ -5,8 +5,8 @@ import type { ServeOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS, type JoinOptions } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
 import { runOriginOf, SERVE_DEFAULTS, serveRun } from '../../src/api/serve.ts';
-import type { ServeLine } from '../../src/report/records.ts';
-import type { RunOrigin } from '../../src/run/lifecycle/open-run.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import type { RunOrigin } from '../../src/coordinator/run/lifecycle/open-run.ts';
 
 interface Started {
   /** Resolves to how the run ended for this host or island. */

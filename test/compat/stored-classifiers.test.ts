@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { readLink } from '../../src/protocol/invitation.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { expectSuccess, itTrains, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';

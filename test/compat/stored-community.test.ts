@@ -1,10 +1,10 @@
 import { globSync, rmSync, writeFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
-import type { MachineList } from '../../src/api-schemas/machines.ts';
+import type { HostedJob, TenantAccount } from '../../src/api/schemas/community.ts';
+import type { MachineList } from '../../src/api/schemas/machines.ts';
+import { findingsIn } from '../../src/coordinator/run/verification/findings-file.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
-import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { provideInProcess } from '../host/community/in-process-provider.ts';
 import { Caller, invite, operatorOf } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';

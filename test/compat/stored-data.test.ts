@@ -1,14 +1,14 @@
 import { existsSync, globSync } from 'node:fs';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { readInterval } from '../../src/energy/accounting/index.ts';
+import { readSiteFile } from '../../src/energy/provider/site-file.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
-import { writeHostAddress } from '../../src/listener/host-address.ts';
+import { writeHostAddress } from '../../src/host/listener/host-address.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import { readSiteFile } from '../../src/provider/site-file.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { itTrains, returningLink, unpack } from './release-data.ts';

@@ -1,15 +1,15 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
 import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
+import { storedCursorKey } from '../data/preparation/stored-cursors.ts';
 import { scratch } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { storedCursorKey } from '../run/data/stored-cursors.ts';
 import { islandNames, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { NF4, originalValues, SHAPES } from './quantized-base.ts';

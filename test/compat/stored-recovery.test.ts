@@ -1,9 +1,9 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { itTrains, returningLink, unpack } from './release-data.ts';

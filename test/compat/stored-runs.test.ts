@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { describe, expect, onTestFinished } from 'vitest';
-import { readLink } from '../../src/protocol/invitation.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { bundleOf, CliProcess } from './cli-process.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { itTrains, returningLink, unpack } from './release-data.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { OuterSettings } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
 import { seededRandom } from '../../src/util/random.ts';
-import { simulated } from '../simulate/simulated.ts';
+import { simulated } from '../api/simulate/simulated.ts';
 import { seeds } from '../soak.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { dataParallelBytes } from '../../src/coordinator/api/run-totals.ts';
 import { mapIslands } from '../../src/coordinator/core/membership/roster.ts';
 import type { RunState } from '../../src/coordinator/core/state.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
+import { NO_PROGRESS } from '../../src/exchange/protocol/messages.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { SHAPE, settingsFor, World, type WorldOptions } from './world.ts';
 

@@ -1,14 +1,14 @@
+import type { CodecName, NumberCodecName } from '../../src/exchange/protocol/codec-names.ts';
+import { type Content, decodeFloats } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { newIdentity, updateText } from '../../src/exchange/protocol/identity.ts';
+import { NO_PROGRESS } from '../../src/exchange/protocol/messages.ts';
 import type { Incoming } from '../../src/island/core/platform.ts';
 import { ButterflyExchange } from '../../src/island/features/butterfly/butterfly-exchange.ts';
 import { butterflyExtension, type DirectExchange } from '../../src/island/features/butterfly/direct-link.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import type { Wire } from '../../src/island/transport/coordinator-socket.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import type { CodecName, NumberCodecName } from '../../src/protocol/codec-names.ts';
-import { type Content, decodeFloats } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { newIdentity, updateText } from '../../src/protocol/identity.ts';
-import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { FRESH, helloOf, RUN } from './hosted.ts';
 
 interface Flight {

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { WebSocket } from 'ws';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type MergeHosting, WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
@@ -14,17 +14,21 @@ import type { ServerOptions } from '../../src/coordinator/server/options.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
-import { type ConnectionLimits, connectionLimits } from '../../src/net/limits.ts';
-import { Listener, type ListenerOptions } from '../../src/net/listener.ts';
-import type { Fragment } from '../../src/outer/fragments/fragments.ts';
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import { Channel, overWebSocket } from '../../src/protocol/channel.ts';
-import type { Content } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { helloText, type Identity, newIdentity, updateText } from '../../src/protocol/identity.ts';
-import { type Invitation, signInvitation } from '../../src/protocol/invitation.ts';
-import { type CoordinatorMessage, coordinatorMessageSchema, MAX_WELCOME_BYTES } from '../../src/protocol/messages.ts';
-import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
+import { type ConnectionLimits, connectionLimits } from '../../src/exchange/net/limits.ts';
+import { Listener, type ListenerOptions } from '../../src/exchange/net/listener.ts';
+import type { Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import { Channel, overWebSocket } from '../../src/exchange/protocol/channel.ts';
+import type { Content } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { helloText, type Identity, newIdentity, updateText } from '../../src/exchange/protocol/identity.ts';
+import { type Invitation, signInvitation } from '../../src/exchange/protocol/invitation.ts';
+import {
+  type CoordinatorMessage,
+  coordinatorMessageSchema,
+  MAX_WELCOME_BYTES,
+} from '../../src/exchange/protocol/messages.ts';
+import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/exchange/protocol/versions.ts';
 import { settingsFor } from './world.ts';
 
 /** A real coordinator on a real port, with a model of six parameters. */

@@ -1,5 +1,5 @@
-import type { Content } from '../../src/protocol/frame.ts';
-import type { IslandMessage } from '../../src/protocol/messages.ts';
+import type { Content } from '../../src/exchange/protocol/frame.ts';
+import type { IslandMessage } from '../../src/exchange/protocol/messages.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /**

@@ -3,7 +3,7 @@ import type { Effect, Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
-import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { NO_PROGRESS } from '../../src/exchange/protocol/messages.ts';
 import { Watched } from './watched.ts';
 import { settingsFor } from './world.ts';
 

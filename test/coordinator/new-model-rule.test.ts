@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { ratesOf } from '../../src/coordinator/core/merge/merge-rates.ts';
-import { pretrainingRates } from '../../src/outer/elastic.ts';
-import { packWhole } from '../../src/outer/encoded-fragment.ts';
-import type { Fragment } from '../../src/outer/fragments/fragments.ts';
-import { sharedJob } from '../../src/run/prepare/shared-job.ts';
+import { sharedJob } from '../../src/coordinator/run/prepare/shared-job.ts';
+import { pretrainingRates } from '../../src/exchange/outer/elastic.ts';
+import { packWhole } from '../../src/exchange/outer/encoded-fragment.ts';
+import type { Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
 import { settingsFor } from './world.ts';
 
 /** `outer.gainExponent`. Expected rates are those of the table in docs/reference/defaults.md. */

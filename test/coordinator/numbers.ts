@@ -2,15 +2,20 @@ import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import type { AggregationState } from '../../src/coordinator/aggregation/state-pieces.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import type { Recovery } from '../../src/coordinator/recovery.ts';
+import { codecFor } from '../../src/exchange/outer/codecs/index.ts';
+import { packUpdate } from '../../src/exchange/outer/encoded-fragment.ts';
+import {
+  cutIntoFragments,
+  type Fragment,
+  pack,
+  type TensorLayout,
+} from '../../src/exchange/outer/fragments/fragments.ts';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import type { OuterRates } from '../../src/exchange/outer/strategies.ts';
+import type { CodecName } from '../../src/exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../src/exchange/protocol/frame.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandEffect, Keep } from '../../src/island/core/state.ts';
-import { codecFor } from '../../src/outer/codecs/index.ts';
-import { packUpdate } from '../../src/outer/encoded-fragment.ts';
-import { cutIntoFragments, type Fragment, pack, type TensorLayout } from '../../src/outer/fragments/fragments.ts';
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import type { OuterRates } from '../../src/outer/strategies.ts';
-import type { CodecName } from '../../src/protocol/codec-names.ts';
-import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /**

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { checkOuter } from '../../src/config/checks/outer-checks.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { checkOuter } from '../../src/coordinator/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { cases, ONE_SEED, seeds } from '../soak.ts';
 import { ISLANDS, validJob, worldOf } from './random-worlds.ts';

@@ -1,9 +1,9 @@
-import { checkOuter } from '../../src/config/checks/outer-checks.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { AVERAGINGS } from '../../src/outer/average.ts';
-import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
-import { FRAGMENTATIONS, STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { checkOuter } from '../../src/coordinator/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { AVERAGINGS } from '../../src/exchange/outer/average.ts';
+import { OUTER_OPTIMIZERS } from '../../src/exchange/outer/outer-optimizer.ts';
+import { FRAGMENTATIONS, STRATEGY_NAMES } from '../../src/exchange/protocol/run-file/outer-names.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import type { Random } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';

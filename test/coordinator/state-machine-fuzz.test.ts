@@ -5,7 +5,7 @@ import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
-import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { NO_PROGRESS } from '../../src/exchange/protocol/messages.ts';
 import { cases } from '../soak.ts';
 import { checkTallies } from './tallies.ts';
 import { settingsFor } from './world.ts';

@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
+import { builtinReward } from '../../src/coordinator/rl/rewards.ts';
 import { encodeTask } from '../../src/data/tasks/encode-task.ts';
 import { readTask } from '../../src/data/tasks/read-task.ts';
 import type { InferenceEngine } from '../../src/ml/inference/inference-engine.ts';
 import { scoreTask } from '../../src/ml/inference/score-task.ts';
-import { builtinReward } from '../../src/rl/rewards.ts';
 import { markerTokenizer, simpleTemplate } from './marker-tokenizer.ts';
 import { AGREED, DIFFERENT } from './numeric-cases.ts';
 

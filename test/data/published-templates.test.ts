@@ -3,7 +3,7 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import type { Conversation } from '../../src/data/chat/conversation.ts';
 import { chatTemplate } from '../../src/data/chat/template.ts';
-import { parseExactRecord } from '../../src/formats/json-records.ts';
+import { parseExactRecord } from '../../src/util/formats/json-records.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
 
 /** The expected texts come from the installed `transformers`, and the templates from the installed TRL. */

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it } from 'vitest';
+import { readPrompts } from '../../src/coordinator/rl/prompts.ts';
 import { chatEncoder, promptRenderer } from '../../src/data/chat/encode-chat.ts';
 import type { NamedFields } from '../../src/data/named-fields.ts';
 import { ReadingReport } from '../../src/data/reading-report.ts';
@@ -15,8 +16,7 @@ import { type Document, openWhole, readingNotices } from '../../src/data/text/co
 import { documentOf, documentOfRecord } from '../../src/data/text/records.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
-import { readPrompts } from '../../src/rl/prompts.ts';
-import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
+import { rowOf, workbookOf } from '../util/formats/workbook-writer.ts';
 import { markerTokenizer, simpleTemplate } from './marker-tokenizer.ts';
 
 /** Every format with every layout gives training, RL and tasks the same prompt and answer. */

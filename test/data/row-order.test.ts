@@ -3,16 +3,16 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { openRlTask } from '../../src/coordinator/rl/task.ts';
 import { rowsOfSet, shardOfRows } from '../../src/data/examples.ts';
+import { trustedFiles } from '../../src/data/loading/data-files.ts';
+import { type Preparation, tokenizerOf } from '../../src/data/loading/preparation.ts';
+import { type ExampleSubset, openOwnExamples, openRunExamples, openRunText } from '../../src/data/loading/run-data.ts';
+import { prepareData } from '../../src/data/preparation/prepare-data.ts';
 import { keysOfTexts, splitByContent } from '../../src/data/row-order.ts';
 import { openFiles, openWhole, type Passages } from '../../src/data/text/corpus.ts';
-import { trustedFiles } from '../../src/data-loading/data-files.ts';
-import { type Preparation, tokenizerOf } from '../../src/data-loading/preparation.ts';
-import { type ExampleSubset, openOwnExamples, openRunExamples, openRunText } from '../../src/data-loading/run-data.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { openRlTask } from '../../src/rl/task.ts';
-import { prepareData } from '../../src/run/data/prepare-data.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /** The same rows in any order give the same preparation, validation split and shards. */

@@ -9,7 +9,7 @@ import { reportTable } from '../../src/data/tables/column-report.ts';
 import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts';
 import type { TableRequest } from '../../src/data/tables/infer-layout.ts';
 import type { TableLayout } from '../../src/data/tables/layout.ts';
-import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
+import { rowOf, workbookOf } from '../util/formats/workbook-writer.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-tables-'));
 let files = 0;

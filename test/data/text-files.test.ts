@@ -7,7 +7,7 @@ import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { openFiles, openWhole, type Passages, readingNotices } from '../../src/data/text/corpus.ts';
 import { columnsToRead } from '../../src/data/text/records.ts';
-import { splitJsonRecords } from '../../src/formats/json-records.ts';
+import { splitJsonRecords } from '../../src/util/formats/json-records.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-text-files-'));

@@ -9,8 +9,8 @@ import { openWhole, readingNotices } from '../../src/data/text/corpus.ts';
 import { digestOf } from '../../src/data/text/record-index.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf } from '../../src/data/token-stream.ts';
-import { exactJson } from '../../src/formats/exact-json.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import { exactJson } from '../../src/util/formats/exact-json.ts';
 import { FIXTURES } from '../ml/models/reference.ts';
 import { PYTHON } from '../pytorch/python.ts';
 

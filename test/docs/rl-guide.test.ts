@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { rlSchema } from '../../src/protocol/run-file/rl.ts';
-import { Scorer } from '../../src/rl/scorer.ts';
+import { Scorer } from '../../src/coordinator/rl/scorer.ts';
+import { rlSchema } from '../../src/exchange/protocol/run-file/rl.ts';
 import { blocksOf } from './markdown.ts';
 
 const blocks = blocksOf(readFileSync(new URL('../../docs/guides/rl.md', import.meta.url), 'utf8'));

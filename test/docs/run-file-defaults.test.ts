@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { jobOf, LORA, RL, recordsJobOf, tableJobOf } from '../../scripts/generate/example-jobs.ts';
-import { isMapping } from '../../src/config/defaults/table-defaults.ts';
-import { keyLabel } from '../../src/config/key-names.ts';
+import { isMapping } from '../../src/coordinator/config/defaults/table-defaults.ts';
+import { keyLabel } from '../../src/coordinator/config/key-names.ts';
 
 const page = readFileSync(new URL('../../docs/reference/run-file.md', import.meta.url), 'utf8').replaceAll('\n  ', ' ');
 

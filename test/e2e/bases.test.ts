@@ -1,8 +1,8 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { bytesOf } from '../../src/util/files.ts';
 import { folderOf } from '../ml/models/bases.ts';
 import { truncateToBfloat16, VOCABULARY, writeTinyBase } from '../ml/models/tiny-base.ts';

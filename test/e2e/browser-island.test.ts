@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
+import type { LiveRecord, ServeLine } from '../../src/coordinator/report/records.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { startWarm, type WarmCommand } from './command.ts';
 

@@ -6,9 +6,9 @@
  */
 import '../bundled-entries.ts';
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { MeterSet } from '../../src/energy/meters/meter-set.ts';
 import { Evcc } from '../../src/energy/sources/evcc.ts';
 import { Governor } from '../../src/island/features/energy/governor.ts';
-import { MeterSet } from '../../src/meters/meter-set.ts';
 
 let nowMs = Number(process.env.SITE_CLOCK_MS);
 Date.now = () => nowMs;

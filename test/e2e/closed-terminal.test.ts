@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { readSummary } from '../../src/run-folder/summary-file.ts';
+import { readSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { processesWith, scratch } from './command.ts';
 import { lightRun } from './light-run.ts';

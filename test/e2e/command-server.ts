@@ -9,8 +9,8 @@ import { copyFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { logOrphan } from '../../scripts/test/cpu-time.ts';
-import type { ServeLine } from '../../src/report/records.ts';
-import { secretFile } from '../../src/run-folder/run-secrets.ts';
+import type { ServeLine } from '../../src/coordinator/report/records.ts';
+import { secretFile } from '../../src/coordinator/run-folder/run-secrets.ts';
 import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Outcome } from './command.ts';
 

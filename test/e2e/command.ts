@@ -3,7 +3,7 @@ import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, writeFil
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Readable, Writable } from 'node:stream';
-import type { Saved } from '../../src/run/views/write-report.ts';
+import type { Saved } from '../../src/coordinator/run/views/write-report.ts';
 import { REUSE_FLAGS } from '../reuse-flags.ts';
 import type { CommandReply, CommandRequest, Task } from './command-server.ts';
 import { idleServers, running, type Server } from './processes.ts';

@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import type { Plan } from '../../src/api/launch/estimate/dry-run.ts';
 import { planLines } from '../../src/cli/common/estimate-text.ts';
 import type { Finding } from '../../src/cli/doctor/finding.ts';
-import type { Plan } from '../../src/launch/estimate/dry-run.ts';
 import { ROOT, run, runWarm, scratch, tinyRun } from './command.ts';
 
 describe('auxiliary commands', () => {

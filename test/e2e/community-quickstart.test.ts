@@ -1,7 +1,7 @@
 import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../src/api/schemas/community.ts';
 import { runWarm, scratch, start } from './command.ts';
 
 const folder = scratch();

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { addSteps } from '../../src/run/lifecycle/add-steps.ts';
+import { addSteps } from '../../src/coordinator/run/lifecycle/add-steps.ts';
 import { resumeInOneProcess, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 it('a run with a damaged validation in its log finishes, and names the line', async () => {

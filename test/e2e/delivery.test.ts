@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { runWarm, scratch, startWarm, tinyRun, type WarmCommand } from './command.ts';
 

@@ -2,7 +2,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { ROOT, reportIn, resumeInOneProcess, runWarm, scratch, trainInOneProcess } from './command.ts';
 import { lightRun } from './light-run.ts';
 

@@ -1,9 +1,9 @@
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { type Plan, plannedSteps } from '../../src/launch/estimate/dry-run.ts';
-import { ENDLESS_STEPS } from '../../src/protocol/run-file/endless.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import { type Plan, plannedSteps } from '../../src/api/launch/estimate/dry-run.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { ENDLESS_STEPS } from '../../src/exchange/protocol/run-file/endless.ts';
 import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, runWarm, scratch, tinyRun } from './command.ts';
 

@@ -1,9 +1,9 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { takePart } from '../run/model-upload/scripted-island.ts';
+import { takePart } from '../coordinator/run/model-upload/scripted-island.ts';
 import { encodeSafetensors } from '../shared/safetensors-in-memory.ts';
 import { reportIn, run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 

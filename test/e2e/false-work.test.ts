@@ -1,10 +1,10 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import type { Findings } from '../../src/coordinator/run/verification/findings-file.ts';
 import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { IS_SOAK } from '../soak.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 

@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
 import { linkIn, run, runWarm, scratch, startWarm, trainInOneProcess } from './command.ts';
 

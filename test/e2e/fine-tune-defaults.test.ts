@@ -1,17 +1,17 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { readRunFile } from '../../src/config/run-file.ts';
+import { clientData } from '../../src/api/launch/simulated/client-data.ts';
+import { readRunFile } from '../../src/coordinator/config/run-file.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { initialParameters } from '../../src/coordinator/run/prepare/parameters.ts';
+import { prepareRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
+import { readValidation } from '../../src/coordinator/run-folder/metrics-file.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
-import { clientData } from '../../src/launch/simulated/client-data.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { trainingOf } from '../../src/ml/layout/layout.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { trainingOf } from '../../src/model-layout/layout.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { initialParameters } from '../../src/run/prepare/parameters.ts';
-import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
-import { readValidation } from '../../src/run-folder/metrics-file.ts';
 import { writeTinyBase } from '../host/new-run/fixtures.ts';
 import { NOVEL, reportIn, run, scratch } from './command.ts';
 

@@ -1,7 +1,7 @@
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { publicFilesOf } from '../../src/run/publish/public-files.ts';
+import { publicFilesOf } from '../../src/coordinator/run/publish/public-files.ts';
 import { resumeInOneProcess, run, scratch, trainInOneProcess } from './command.ts';
 
 const folder = scratch();

@@ -1,14 +1,14 @@
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
+import { islandPath } from '../../src/exchange/protocol/messages.ts';
+import { type ExplainedStatus, explainedStatus } from '../../src/exchange/protocol/status.ts';
 import { RunHost } from '../../src/host/host.ts';
 import type { OwnerRules } from '../../src/island/core/platform.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import type { EngineChoice } from '../../src/ml/pytorch/engine-choice.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import { islandPath } from '../../src/protocol/messages.ts';
-import { type ExplainedStatus, explainedStatus } from '../../src/protocol/status.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { PYTHON } from '../pytorch/python.ts';
 import { IS_SOAK } from '../soak.ts';

@@ -1,8 +1,8 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
-import type { IslandDetail } from '../../src/api-schemas/islands.ts';
-import { readSecret } from '../run-folder/secrets.ts';
+import type { IslandDetail } from '../../src/api/schemas/islands.ts';
+import { readSecret } from '../coordinator/run-folder/secrets.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import type { Status } from '../../src/cli/common/host-client.ts';
 import { askCoordinator } from '../../src/cli/common/host-client.ts';
 import type { Decision } from '../../src/energy/policy/index.ts';
-import { readSiteFile } from '../../src/provider/site-file.ts';
+import { readSiteFile } from '../../src/energy/provider/site-file.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { firstVariants } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
@@ -55,7 +55,7 @@ async function device(reply: () => unknown): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-// The rules for batteries, cars and silent inverters have tests in test/energy/policy and test/provider.
+// The rules for batteries, cars and silent inverters have tests in test/energy/policy and test/energy/provider.
 for (const home of firstVariants(1, HOMES))
   it(`a home ${home.title}`, async () => {
     const folder = scratch();

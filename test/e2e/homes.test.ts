@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { IslandDetail } from '../../src/api-schemas/islands.ts';
+import type { IslandDetail } from '../../src/api/schemas/islands.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { readHomeIntervals, readHomeRecords } from '../../src/coordinator/run-folder/stored-homes.ts';
 import { reportOf } from '../../src/energy/accounting/index.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { readHomeIntervals, readHomeRecords } from '../../src/run-folder/stored-homes.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { reportIn, run, runWarm, scratch, tinyRun } from './command.ts';
 

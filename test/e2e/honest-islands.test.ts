@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { addSteps } from '../../src/coordinator/run/lifecycle/add-steps.ts';
+import { StepTrail } from '../../src/coordinator/run/verification/steps/step-trail.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
-import { addSteps } from '../../src/run/lifecycle/add-steps.ts';
-import { StepTrail } from '../../src/run/verification/steps/step-trail.ts';
 import { writeTinyBase } from '../ml/models/tiny-base.ts';
 import { IS_SOAK } from '../soak.ts';
 import { ROOT, tinyRun } from './command.ts';

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { RunLine } from '../../src/api-schemas/runs.ts';
+import type { RunLine } from '../../src/api/schemas/runs.ts';
 import { ROOT, run, scratch, start, startWarm } from './command.ts';
 
 it('a multi-run host resumes active runs after a crash and controls each run independently', async () => {

@@ -4,11 +4,11 @@ import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import type { Preparation } from '../../src/data-loading/preparation.ts';
-import { writeLink } from '../../src/protocol/invitation.ts';
-import { explainedStatus } from '../../src/protocol/status.ts';
+import type { Preparation } from '../../src/data/loading/preparation.ts';
+import { writeLink } from '../../src/exchange/protocol/invitation.ts';
+import { explainedStatus } from '../../src/exchange/protocol/status.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { runWarm, scratch } from './command.ts';
 

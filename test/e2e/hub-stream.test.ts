@@ -5,9 +5,9 @@ import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { type DatasetHub, parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
-import { storedCursorKey } from '../run/data/stored-cursors.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { type DatasetHub, parquetOf, startDatasetHub } from '../data/hub/dataset-hub.ts';
+import { storedCursorKey } from '../data/preparation/stored-cursors.ts';
 import { IS_SOAK } from '../soak.ts';
 import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 

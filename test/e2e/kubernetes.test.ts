@@ -5,9 +5,9 @@ import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { findKubernetesTools } from '../../scripts/install/kubernetes.mjs';
-import type { Served } from '../../src/listener/addresses.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { signInvitation, writeLink } from '../../src/exchange/protocol/invitation.ts';
+import type { Served } from '../../src/host/listener/addresses.ts';
 import { invitationOf, type Launched, launch } from '../cli/deploy/installed.ts';
 import { ROOT, run, scratch, start, tinyRun } from './command.ts';
 

@@ -2,7 +2,7 @@ import { createSocket } from 'node:dgram';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import { type FoundRun, findRuns } from '../../src/net/lan/discovery.ts';
+import { type FoundRun, findRuns } from '../../src/exchange/net/lan/discovery.ts';
 import { type Running, runWarm, scratch, start, tinyRun } from './command.ts';
 
 /** A run on a LAN. The host listens on a second loopback address (Linux only), which counts as a network address. */

@@ -1,9 +1,9 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import type { Receipt } from '../../src/exchange/protocol/receipts.ts';
 import { MergedTokens } from '../../src/market/agents/tenant/settlement.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import type { Receipt } from '../../src/protocol/receipts.ts';
 import { answersOf, httpDevice } from '../services/http-device.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { IS_SOAK } from '../soak.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import { readEarnings } from '../../src/energy/provider/overview/daily-counts.ts';
 import type { StatementLine } from '../../src/market/core/ledger/statement.ts';
-import { readEarnings } from '../../src/provider/overview/daily-counts.ts';
 import { runWarm, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 

@@ -1,7 +1,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { NOVEL, resumeInOneProcess, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();

@@ -1,11 +1,11 @@
 import { mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { expect, onTestFinished } from 'vitest';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';
 
 /** Starts a market process. Each participant has its own HELIOTROPE_HOME and shares nothing but the market. */

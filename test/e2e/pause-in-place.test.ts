@@ -1,14 +1,14 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
+import { invitationTo } from '../../src/coordinator/run/market/invitations.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { RunHost } from '../../src/host/host.ts';
 import type { CoordinatorConnection } from '../../src/island/core/platform.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
 import { PausedJobs } from '../../src/market/agents/provider/paused-jobs.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import { invitationTo } from '../../src/run/market/invitations.ts';
 import { makeFolder } from '../../src/util/files.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { IS_SOAK } from '../soak.ts';

@@ -1,8 +1,8 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import type { CategoriesAnswer, NumbersAnswer } from '../../src/exchange/privacy/federated-analytics/answer.ts';
 import { ROOT, run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 
 const running: WarmCommand[] = [];

@@ -1,9 +1,9 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { Curve } from '../../src/api-schemas/history.ts';
+import type { Curve } from '../../src/api/schemas/history.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { writeTinyBase } from '../ml/models/tiny-base.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { IS_SOAK } from '../soak.ts';

@@ -2,9 +2,9 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import { privacyNotices } from '../../src/report/run-notices.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { privacyNotices } from '../../src/coordinator/report/run-notices.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
 import { ROOT, run, runWarm, scratch, startWarm, tinyRun, trainInOneProcess, type WarmCommand } from './command.ts';
 

@@ -4,7 +4,7 @@ import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, writ
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { PROVIDERS_TEXT } from '../../src/api-schemas/machine-text.ts';
+import { PROVIDERS_TEXT } from '../../src/api/schemas/machine-text.ts';
 import { freePort } from '../services/ports.ts';
 import { firstVariants } from '../soak.ts';
 import { ROOT, scratch, tinyRun } from './command.ts';

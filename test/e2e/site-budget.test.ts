@@ -1,11 +1,11 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { contractLines } from '../../src/coordinator/report/contract-text.ts';
+import { privacyWarnings } from '../../src/coordinator/report/site-warnings.ts';
 import { openLedgerAccess } from '../../src/island/node/federation/ledger-access.ts';
 import { PrivacyLedger } from '../../src/island/node/ledger/privacy-ledger.ts';
-import { contractLines } from '../../src/report/contract-text.ts';
-import { privacyWarnings } from '../../src/report/site-warnings.ts';
 import { run, scratch } from './command.ts';
 
 const jobOf = (more: string) =>

@@ -4,11 +4,11 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
-import { importRunArchive, writeRunArchive } from '../../src/artifacts/archive/run-archive.ts';
+import { openRun } from '../../src/coordinator/run/lifecycle/open-run.ts';
+import { openStoresToRead } from '../../src/coordinator/run-folder/stores.ts';
 import { hashOf } from '../../src/coordinator/store/blobs.ts';
 import { RunHost } from '../../src/host/host.ts';
-import { openRun } from '../../src/run/lifecycle/open-run.ts';
-import { openStoresToRead } from '../../src/run-folder/stores.ts';
+import { importRunArchive, writeRunArchive } from '../../src/ml/artifacts/archive/run-archive.ts';
 import { scratch } from './command.ts';
 import { lightRun } from './light-run.ts';
 

@@ -1,11 +1,11 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { addSteps } from '../../src/coordinator/run/lifecycle/add-steps.ts';
+import { HostRecomputer } from '../../src/coordinator/run/verification/steps/host-recomputer.ts';
+import { MAX_COMMITMENTS_PER_MESSAGE } from '../../src/exchange/protocol/step-checks.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import { MAX_COMMITMENTS_PER_MESSAGE } from '../../src/protocol/step-checks.ts';
-import { addSteps } from '../../src/run/lifecycle/add-steps.ts';
-import { HostRecomputer } from '../../src/run/verification/steps/host-recomputer.ts';
 import { IS_SOAK } from '../soak.ts';
 import { NOVEL, tinyRun } from './command.ts';
 import { expectVerified, verifiedRun, WAIT } from './verified-run.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
-import type { WorldOutcome } from '../../src/simulate/world/description.ts';
+import type { WorldOutcome } from '../../src/api/simulate/world/description.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
 import { run, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
@@ -52,7 +52,7 @@ describe('every strategy and rule trains a real model', () => {
     // Three fragments of whole layers need two layers.
     const model = { layers: 'fragments' in outer ? 2 : 1, width: 32, heads: 2 };
     const file = tinyRun(folder, name, { ...SHORT, outer, islands, model });
-    // A simulation trains the same model as real islands (test/simulate/learning.test.ts), without their threads.
+    // A simulation trains the same model as real islands (test/api/simulate/learning.test.ts), without their threads.
     const { status, stdout, stderr } = await run(['simulate', file, '--json'], folder);
     expect(status, stderr).toBe(0);
     const outcome = JSON.parse(stdout) as WorldOutcome;

@@ -2,11 +2,11 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } f
 import path from 'node:path';
 import { gguf } from '@huggingface/gguf';
 import { afterAll, describe, expect, it } from 'vitest';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { firstVariants } from '../soak.ts';
 import { ROOT, run, runWarm, scratch, trainInOneProcess } from './command.ts';
 

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { findPython } from '../../src/launch/local/find-python.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import { findPython } from '../../src/api/launch/local/find-python.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { run, scratch, tinyRun } from './command.ts';
 

@@ -1,11 +1,11 @@
 import { cpSync, existsSync, globSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Curve } from '../../src/api-schemas/history.ts';
-import type { LiveRecord } from '../../src/report/records.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Curve } from '../../src/api/schemas/history.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { leaksIn, secretTexts } from '../coordinator/run-folder/secrets.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
-import { leaksIn, secretTexts } from '../run-folder/secrets.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
 import {

@@ -3,12 +3,12 @@ import { expect, onTestFinished, vi } from 'vitest';
 import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import { openRun } from '../../src/coordinator/run/lifecycle/open-run.ts';
+import { invitationTo } from '../../src/coordinator/run/market/invitations.ts';
+import { findingsIn } from '../../src/coordinator/run/verification/findings-file.ts';
+import type { LinkOptions } from '../../src/energy/provider/bandwidth-limits.ts';
 import { RunHost } from '../../src/host/host.ts';
-import type { LinkOptions } from '../../src/provider/bandwidth-limits.ts';
-import type { LiveRecord } from '../../src/report/records.ts';
-import { openRun } from '../../src/run/lifecycle/open-run.ts';
-import { invitationTo } from '../../src/run/market/invitations.ts';
-import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { scratch, tinyRun } from './command.ts';
 
 export const WAIT = { timeout: 560_000, interval: 20 };

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import type { Runs } from '../../src/coordinator/run/views/run-source.ts';
 import { RunHost } from '../../src/host/host.ts';
-import type { Runs } from '../../src/run/views/run-source.ts';
 import { apiOver, newRuns } from './api/fixtures.ts';
 import { hostOptions } from './host-options.ts';
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import type { RunNow, RunSource } from '../../src/coordinator/run/views/run-source.ts';
 import { inactiveRunSource } from '../../src/host/inactive-run.ts';
-import type { RunNow, RunSource } from '../../src/run/views/run-source.ts';
 
 const resting = (state: string): RunSource =>
   ({ run: 'sun', now: () => ({ state, endedAtS: 1 }) as RunNow }) as RunSource;

@@ -1,11 +1,11 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { EndedRuns } from '../../src/coordinator/run/views/ended-runs.ts';
+import type { Runs } from '../../src/coordinator/run/views/run-source.ts';
+import { removeRunFolder } from '../../src/coordinator/run-folder/run-secrets.ts';
 import type { Cluster } from '../../src/host/failover/cluster.ts';
 import { RunHost } from '../../src/host/host.ts';
-import { EndedRuns } from '../../src/run/views/ended-runs.ts';
-import type { Runs } from '../../src/run/views/run-source.ts';
-import { removeRunFolder } from '../../src/run-folder/run-secrets.ts';
 import { apiOver, newRuns, writeRun } from './api/fixtures.ts';
 import { hostOptions } from './host-options.ts';
 

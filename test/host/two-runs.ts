@@ -3,11 +3,11 @@ import { spawnSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { readLink } from '../../src/exchange/protocol/invitation.ts';
+import { islandPath } from '../../src/exchange/protocol/messages.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
-import { islandPath } from '../../src/protocol/messages.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { hostOptions } from './host-options.ts';
 

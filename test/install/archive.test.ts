@@ -22,7 +22,7 @@ import { pack } from '../../scripts/build/pack.mjs';
 import { PAGE_PACKAGES, thirdPartyLicenses } from '../../scripts/build/packages.mjs';
 import { copyIn, nodeIn, updateCopy, withLauncherLock } from '../../src/cli/archive/installed-copy.ts';
 import { removeFiles } from '../../src/cli/archive/uninstall.ts';
-import { startSessionJob } from '../../src/provider/service/launchd.ts';
+import { startSessionJob } from '../../src/energy/provider/service/launchd.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const textOf = (...parts: string[]): string => readFileSync(path.join(...parts), 'utf8');

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it, vi } from 'vitest';
-import type { PreparedRun } from '../../src/run/prepare/prepare-run.ts';
+import type { PreparedRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
 
 // The platform is simulated while the module that loads ONNX Runtime is imported.
 const { platform, arch } = process;
@@ -41,7 +41,7 @@ describe('on an Intel Mac, for which ONNX Runtime has no binary', () => {
   });
 
   it('a host finishes a language model run without generating samples', async () => {
-    const { sampleBoth } = await import('../../src/run/lifecycle/summarize.ts');
+    const { sampleBoth } = await import('../../src/coordinator/run/lifecycle/summarize.ts');
     const prepared = { model: { architecture: 'llama' }, tokenizer: {}, job: { sample: {} } } as PreparedRun;
     expect(await sampleBoth(prepared, new Map())).toBeNull();
   });

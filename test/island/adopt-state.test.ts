@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
 import { adoptOptimizerState } from '../../src/island/features/hand-over/adopt-state.ts';
 import { packHandedState, unpackHandedState } from '../../src/island/features/hand-over/handed-state.ts';
 import { packOptimizerState } from '../../src/island/features/hand-over/optimizer-state.ts';

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
+import { explainedStatus } from '../../src/exchange/protocol/status.ts';
 import { newIsland } from '../../src/island/core/state.ts';
 import { maySleep } from '../../src/island/features/energy/pause.ts';
-import { explainedStatus } from '../../src/protocol/status.ts';
 
 const paused = (reason: 'lease-ended' | 'data-budget') =>
   ({ ...newIsland, link: 'joined', rest: explainedStatus('away', reason, 'It pauses.') }) as const;

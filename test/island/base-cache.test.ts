@@ -13,12 +13,12 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { resumeOffset, withCacheTag } from '../../src/exchange/protocol/cached-base.ts';
+import { encodeFrames, FrameAssembler, joined, type Packed } from '../../src/exchange/protocol/frame.ts';
+import { contentHash, PIECE_BYTES } from '../../src/exchange/protocol/hash.ts';
 import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFile, BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
-import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
-import { encodeFrames, FrameAssembler, joined, type Packed } from '../../src/protocol/frame.ts';
-import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';
 
 let cache: BaseCache;
 beforeEach(() => {

@@ -1,16 +1,22 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
+import { chunkBounds } from '../../src/exchange/outer/chunks.ts';
+import { encodeNumbers, readNumbers } from '../../src/exchange/outer/codecs/numbers.ts';
+import {
+  cryptPiece,
+  type Offer,
+  type PeerAddress,
+  peerToken,
+  type Reduce,
+} from '../../src/exchange/protocol/butterfly.ts';
+import type { NumberCodecName } from '../../src/exchange/protocol/codec-names.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { ButterflyExchange } from '../../src/island/features/butterfly/butterfly-exchange.ts';
 import { downloadPiece } from '../../src/island/features/butterfly/piece-client.ts';
 import { PieceServer } from '../../src/island/features/butterfly/piece-server.ts';
 import { pieceTimeoutMs } from '../../src/island/features/butterfly/timeouts.ts';
-import { chunkBounds } from '../../src/outer/chunks.ts';
-import { encodeNumbers, readNumbers } from '../../src/outer/codecs/numbers.ts';
-import { cryptPiece, type Offer, type PeerAddress, peerToken, type Reduce } from '../../src/protocol/butterfly.ts';
-import type { NumberCodecName } from '../../src/protocol/codec-names.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 
 const open: ButterflyExchange[] = [];
 afterEach(() => {

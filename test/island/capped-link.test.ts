@@ -1,10 +1,10 @@
 import { afterEach, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
+import { BandwidthLimiter } from '../../src/exchange/net/bandwidth-limiter.ts';
+import { ON_WIRE } from '../../src/exchange/protocol/link-share.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import { BandwidthLimiter } from '../../src/net/bandwidth-limiter.ts';
-import { ON_WIRE } from '../../src/protocol/link-share.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 

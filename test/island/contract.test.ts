@@ -2,10 +2,10 @@ import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { contractText, requireApproved, requireSameTerms, type Terms } from '../../src/island/core/contract.ts';
 import type { CoordinatorConnection } from '../../src/island/core/platform.ts';
 import { AuditFile, readAudit } from '../../src/island/node/federation/audit-log.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 
 const terms: Terms = {
   run: 'ward-1',

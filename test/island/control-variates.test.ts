@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
 import type { Batch } from '../../src/data/batches.ts';
+import { pack, unpack } from '../../src/exchange/outer/fragments/fragments.ts';
+import { contributionOf, mergeFragment } from '../../src/exchange/outer/merge.ts';
+import { freshFragment } from '../../src/exchange/outer/outer-optimizer.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
 import { ControlVariates } from '../../src/island/features/scaffold/control-variates.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { fragmentsOf } from '../../src/ml/layout/layout.ts';
 import type { MlpConfig } from '../../src/ml/models/mlp.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { fragmentsOf } from '../../src/model-layout/layout.ts';
-import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
-import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
-import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 /** y = w x + b, with scalar w and b. */
 const model: MlpConfig = { architecture: 'mlp', inputs: 1, hidden: [], outputs: 1, task: 'regression' };

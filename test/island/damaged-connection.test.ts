@@ -1,13 +1,13 @@
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
+import { Channel, overWebSocket } from '../../src/exchange/protocol/channel.ts';
+import { MAX_FRAME_BYTES } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { type CoordinatorMessage, islandMessageSchema } from '../../src/exchange/protocol/messages.ts';
+import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/exchange/protocol/versions.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import { Channel, overWebSocket } from '../../src/protocol/channel.ts';
-import { MAX_FRAME_BYTES } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { type CoordinatorMessage, islandMessageSchema } from '../../src/protocol/messages.ts';
-import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 
 let server: WebSocketServer | undefined;
 let connection: ReconnectingConnection | undefined;

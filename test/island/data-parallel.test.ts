@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest';
+import { pack, unpack } from '../../src/exchange/outer/fragments/fragments.ts';
+import { contributionOf, mergeFragment } from '../../src/exchange/outer/merge.ts';
+import { freshFragment } from '../../src/exchange/outer/outer-optimizer.ts';
+import { STRATEGIES } from '../../src/exchange/outer/strategies.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { fragmentsOf } from '../../src/ml/layout/layout.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { fragmentsOf } from '../../src/model-layout/layout.ts';
-import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
-import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
-import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 const model: ModelConfig = { architecture: 'mlp', inputs: 6, hidden: [10], outputs: 3, task: 'classification' };

@@ -1,8 +1,10 @@
 import { chacha20 } from '@noble/ciphers/chacha.js';
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import type { ExampleReader } from '../../src/data/batches.ts';
 import { rowsByNumber, rowsOfSet } from '../../src/data/examples.ts';
+import type { RandomBytes } from '../../src/exchange/privacy/differential/grid-noise.ts';
+import { nearlyExactEpsilon } from '../../src/exchange/privacy/differential/loss-distribution.ts';
 import { PrivateExamples } from '../../src/island/features/dp-sgd/dp-sgd.ts';
 import type { IslandCheckpointStore } from '../../src/island/trainer/checkpoint.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
@@ -10,8 +12,6 @@ import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import type { RandomBytes } from '../../src/privacy/differential/grid-noise.ts';
-import { nearlyExactEpsilon } from '../../src/privacy/differential/loss-distribution.ts';
 import { isWarning } from '../../src/util/notices.ts';
 import { seededRandom } from '../../src/util/random.ts';
 

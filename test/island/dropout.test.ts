@@ -2,14 +2,14 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { prepareData } from '../../src/data/preparation/prepare-data.ts';
+import { pack } from '../../src/exchange/outer/fragments/fragments.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
+import { fragmentsOf, modelOf } from '../../src/ml/layout/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { fragmentsOf, modelOf } from '../../src/model-layout/layout.ts';
-import { pack } from '../../src/outer/fragments/fragments.ts';
-import { prepareData } from '../../src/run/data/prepare-data.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-masks-'));
 afterAll(() => rmSync(home, { recursive: true }));

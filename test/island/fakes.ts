@@ -1,7 +1,7 @@
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandPlatform } from '../../src/island/core/platform.ts';
 import type { IslandExchange, IslandTrainer } from '../../src/island/core/trainer-interface.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 import type { Floats } from '../../src/util/floats.ts';
 
 const IDENTITY = await newIdentity();

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
+import { coordinatorMessageSchema } from '../../src/exchange/protocol/messages.ts';
 import { type IslandEvent, newIsland } from '../../src/island/core/state.ts';
 import { onEvent } from '../../src/island/core/state-machine.ts';
 import { IslandTransition } from '../../src/island/core/transition.ts';
 import { ISLAND_FEATURES } from '../../src/island/features/table.ts';
-import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
 
 /** Whether the state machine without features looks for a feature to handle this kind of message. */
 function needsFeature(kind: string): boolean {

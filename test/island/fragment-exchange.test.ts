@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
+import { decodeAll } from '../../src/exchange/outer/codecs/codec.ts';
+import { codecFor } from '../../src/exchange/outer/codecs/index.ts';
+import { packUpdate, packWhole } from '../../src/exchange/outer/encoded-fragment.ts';
+import type { Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
+import type { CodecName } from '../../src/exchange/protocol/codec-names.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
-import { decodeAll } from '../../src/outer/codecs/codec.ts';
-import { codecFor } from '../../src/outer/codecs/index.ts';
-import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
-import type { Fragment } from '../../src/outer/fragments/fragments.ts';
-import type { CodecName } from '../../src/protocol/codec-names.ts';
 
 const fragment: Fragment = {
   index: 0,

@@ -5,12 +5,15 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { afterAll, describe, expect, it, vi } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { sharedJob } from '../../src/coordinator/run/prepare/shared-job.ts';
 import type { Batch } from '../../src/data/batches.ts';
-import { type DataAccess, withOwnData } from '../../src/data-loading/data-access.ts';
-import { trustedFiles } from '../../src/data-loading/data-files.ts';
-import { tokenizerOf } from '../../src/data-loading/preparation.ts';
-import { downloadPathOf } from '../../src/data-loading/web-files.ts';
+import { type DataAccess, withOwnData } from '../../src/data/loading/data-access.ts';
+import { trustedFiles } from '../../src/data/loading/data-files.ts';
+import { tokenizerOf } from '../../src/data/loading/preparation.ts';
+import { downloadPathOf } from '../../src/data/loading/web-files.ts';
+import { prepareData } from '../../src/data/preparation/prepare-data.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import type { DataPlatform } from '../../src/island/data/data-port.ts';
 import {
   type DataRequest,
@@ -19,9 +22,6 @@ import {
   openRunData,
 } from '../../src/island/node/data/island-data.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { prepareData } from '../../src/run/data/prepare-data.ts';
-import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 
 /** An island's training and validation batches, from a job and the owner's options. */

@@ -3,9 +3,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../src/api/plan.ts';
-import { checkCombinations } from '../../src/config/checks/combination-checks.ts';
-import { offeredCapabilities } from '../../src/engine-choice/offered-capabilities.ts';
-import { EMBEDDED_CPU } from '../../src/engine-choice/selection.ts';
+import { checkCombinations } from '../../src/coordinator/config/checks/combination-checks.ts';
+import { whyUnverifiable } from '../../src/coordinator/run/verification/verifiable.ts';
 import { requireTabMemory } from '../../src/island/browser/memory-limit.ts';
 import { islandMemoryNeed } from '../../src/island/core/memory-need.ts';
 import { DEFAULT_BASE_CACHE_BYTES } from '../../src/island/node/storage/base-cache.ts';
@@ -15,7 +14,8 @@ import { type Conditions, wantsFor } from '../../src/market/agents/tenant/requir
 import { screen } from '../../src/market/core/matching/screen.ts';
 import type { Offer } from '../../src/market/core/model/state.ts';
 import { capabilityAttributes, type OfferTerms, orderRequirementsSchema } from '../../src/market/core/model/terms.ts';
-import { whyUnverifiable } from '../../src/run/verification/verifiable.ts';
+import { offeredCapabilities } from '../../src/ml/engine-choice/offered-capabilities.ts';
+import { EMBEDDED_CPU } from '../../src/ml/engine-choice/selection.ts';
 import { BEGIN_S, keyOf, OFFER, World } from '../market/world.ts';
 import { largeJob, QWEN3_8B, QWEN3_8B_PARAMETERS } from './large-job.ts';
 

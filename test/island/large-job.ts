@@ -1,5 +1,5 @@
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 
 /** The sizes in the config.json of Qwen/Qwen3-8B. */
 export const QWEN3_8B = {

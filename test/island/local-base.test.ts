@@ -3,7 +3,12 @@ import { copyFileSync, existsSync, mkdtempSync, renameSync, rmSync, utimesSync, 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { offerBases } from '../../src/coordinator/run/prepare/base-offer.ts';
+import { prepareRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
+import { resumeOffset, withCacheTag } from '../../src/exchange/protocol/cached-base.ts';
+import { encodeFrames, FrameAssembler, joined } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
 import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { fetchBase } from '../../src/island/node/storage/fetch-base.ts';
@@ -13,11 +18,6 @@ import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import { openShards } from '../../src/ml/models/shards.ts';
 import { openSafetensors, writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
-import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
-import { encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { offerBases } from '../../src/run/prepare/base-offer.ts';
-import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { writeTinyBase } from '../ml/models/tiny-base.ts';
 
 const { signal } = new AbortController();

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { hosted } from '../coordinator/hosted.ts';
 import { LIES, type LieName } from '../coordinator/liars.ts';

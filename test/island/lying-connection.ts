@@ -1,9 +1,9 @@
+import { decodeFloats, type Packed } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
+import { type Identity, updateText } from '../../src/exchange/protocol/identity.ts';
+import type { IslandMessage } from '../../src/exchange/protocol/messages.ts';
+import { readJob } from '../../src/exchange/protocol/run-file/job.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
-import { decodeFloats, type Packed } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { type Identity, updateText } from '../../src/protocol/identity.ts';
-import type { IslandMessage } from '../../src/protocol/messages.ts';
-import { readJob } from '../../src/protocol/run-file/job.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Known, Lie } from '../coordinator/liars.ts';
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { packOptimizerState, unpackOptimizerState } from '../../src/island/features/hand-over/optimizer-state.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 const INNER = { clipNorm: 1, muonMomentum: 0.8, sgdMomentum: 0.9 } as Job['inner'];
 const MOMENTS = new Map([

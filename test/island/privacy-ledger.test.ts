@@ -5,15 +5,15 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { gzipSync } from 'node:zlib';
 import { afterAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import type { LedgerAccess } from '../../src/data-loading/data-access.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import type { LedgerAccess } from '../../src/data/loading/data-access.ts';
+import { isSameData } from '../../src/exchange/privacy/ledger/data-sets.ts';
 import { identifyData } from '../../src/island/node/ledger/identify-data.ts';
 import { LedgerStore } from '../../src/island/node/ledger/ledger-store.ts';
 import { openedSumsIn } from '../../src/island/node/ledger/opened-sums.ts';
 import { PrivacyLedger } from '../../src/island/node/ledger/privacy-ledger.ts';
 import { runFolderIn } from '../../src/island/node/storage/run-state.ts';
 import { writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import { isSameData } from '../../src/privacy/ledger/data-sets.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-ledger-'));

@@ -15,6 +15,9 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { resumeOffset, withCacheTag } from '../../src/exchange/protocol/cached-base.ts';
+import { encodeFrames, FrameAssembler, joined, SHORT_PIECE_BYTES } from '../../src/exchange/protocol/frame.ts';
+import { contentHash, PIECE_BYTES } from '../../src/exchange/protocol/hash.ts';
 import { BaseCache, journalOf } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { fetchBase } from '../../src/island/node/storage/fetch-base.ts';
@@ -26,9 +29,6 @@ import { quantizeRows } from '../../src/ml/tensor/quantized-rows.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
-import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
-import { encodeFrames, FrameAssembler, joined, SHORT_PIECE_BYTES } from '../../src/protocol/frame.ts';
-import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';
 import { HelioError } from '../../src/util/errors.ts';
 
 /** No row ends at a piece boundary, and NF4 pads the rows of `matrix`. */

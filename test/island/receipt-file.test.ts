@@ -4,9 +4,9 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { receipts } from '../../src/cli/commands/receipts.ts';
 import type { CommandContext } from '../../src/cli/common/context.ts';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
+import { type Receipt, receiptText } from '../../src/exchange/protocol/receipts.ts';
 import { ReceiptFile } from '../../src/island/node/storage/receipt-file.ts';
-import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
 
 it('a receipt truncated by a crash does not corrupt the others', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-receipts-'));

@@ -1,10 +1,10 @@
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
+import type { Content } from '../../src/exchange/protocol/frame.ts';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import type { Content } from '../../src/protocol/frame.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 

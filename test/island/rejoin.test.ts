@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
+import type { Receipt } from '../../src/exchange/protocol/receipts.ts';
 import { runWithRejoins } from '../../src/island/node/rejoin.ts';
 import type { NodeIslandOptions } from '../../src/island/node/run-island.ts';
-import type { Receipt } from '../../src/protocol/receipts.ts';
 import { type ErrorCode, HelioError } from '../../src/util/errors.ts';
 
 interface Session {

@@ -10,10 +10,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { generate } from 'selfsigned';
 import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import type { Route } from '../../src/island/transport/route-search.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted, Puppet } from '../coordinator/hosted.ts';
 
 /** Route failures over real sockets. Only the coordinator itself can refuse an island for good. */

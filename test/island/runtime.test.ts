@@ -1,14 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import type { Content } from '../../src/exchange/protocol/frame.ts';
+import { type CoordinatorMessage, islandMessageSchema, parseMessage } from '../../src/exchange/protocol/messages.ts';
+import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/exchange/protocol/versions.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
 import type { IslandExchange, IslandTrainer } from '../../src/island/core/trainer-interface.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { requireMemory } from '../../src/ml/engine/machine-memory.ts';
 import type { MemoryNeed } from '../../src/ml/engine/session.ts';
-import type { Content } from '../../src/protocol/frame.ts';
-import { type CoordinatorMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
-import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import { fakeHost, fakeTrainer, idleExchange } from './fakes.ts';
 
 /** A session between a scripted coordinator and a no-op trainer, to test the order of events. */

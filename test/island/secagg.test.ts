@@ -1,9 +1,15 @@
 import { beforeAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { contextOf } from '../../src/exchange/privacy/secure-sum/committee.ts';
+import { type Identity, newIdentity, updateText } from '../../src/exchange/protocol/identity.ts';
+import {
+  type Contributor,
+  maskingKeyText,
+  type Sum,
+  unmaskText,
+  type Witness,
+} from '../../src/exchange/protocol/secure-sum.ts';
 import { maskContext, SecAggClient } from '../../src/island/features/secagg/client.ts';
-import { contextOf } from '../../src/privacy/secure-sum/committee.ts';
-import { type Identity, newIdentity, updateText } from '../../src/protocol/identity.ts';
-import { type Contributor, maskingKeyText, type Sum, unmaskText, type Witness } from '../../src/protocol/secure-sum.ts';
 
 /** An island's responses to a coordinator that tries to see individual updates. */
 

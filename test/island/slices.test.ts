@@ -1,14 +1,14 @@
 import { describe, expect, it, vi } from 'vitest';
 import { UploadProgress } from '../../src/coordinator/server/upload-progress.ts';
+import { BandwidthLimiter } from '../../src/exchange/net/bandwidth-limiter.ts';
+import { cutNumbers, encodeNumbers } from '../../src/exchange/outer/codecs/numbers.ts';
+import { slicesOf } from '../../src/exchange/outer/slices.ts';
+import { tlsOf } from '../../src/host/listener/tls.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import { MergedSlices } from '../../src/island/core/merged-slices.ts';
 import { NodeSliceRequests } from '../../src/island/node/transport/slice-requests.ts';
 import { SliceSession } from '../../src/island/transport/slice-session.ts';
 import { SliceRefused } from '../../src/island/transport/slice-transfers.ts';
-import { tlsOf } from '../../src/listener/tls.ts';
-import { BandwidthLimiter } from '../../src/net/bandwidth-limiter.ts';
-import { cutNumbers, encodeNumbers } from '../../src/outer/codecs/numbers.ts';
-import { slicesOf } from '../../src/outer/slices.ts';
 import { type Floats, floatBytes, loadFloats } from '../../src/util/floats.ts';
 import { testDisk } from '../util/on-disk.ts';
 import { ELEMENTS, ROUNDS, SLICE, type TestIsland, trainSliced } from './sliced-run.ts';

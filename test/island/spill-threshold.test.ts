@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import type { Manifest } from '../../src/exchange/protocol/manifest.ts';
 import { exchangeFitsInMemory } from '../../src/island/core/memory-need.ts';
 import { spillThreshold } from '../../src/island/node/storage/spill-threshold.ts';
-import type { Manifest } from '../../src/protocol/manifest.ts';
 import { QWEN3_8B, QWEN3_46M } from '../shared/synthetic-model.ts';
 
 /** All weights of a model of SmolLM2-135M's size: 540 MB in one fragment. */

@@ -1,4 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import { coordinatorMessageSchema } from '../../src/exchange/protocol/messages.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
+import { explainedStatus } from '../../src/exchange/protocol/status.ts';
 import {
   type InboundMessage,
   type IslandEffect,
@@ -9,10 +13,6 @@ import {
 } from '../../src/island/core/state.ts';
 import { activity } from '../../src/island/core/state-machine.ts';
 import { transitionIsland } from '../../src/island/features/table.ts';
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { explainedStatus } from '../../src/protocol/status.ts';
 import { settingsFor } from '../coordinator/world.ts';
 
 const welcomeTo = (outer: OuterSettings): Welcome => ({

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
+import type { Packed } from '../../src/exchange/protocol/frame.ts';
 import type { SessionContext } from '../../src/island/core/session/context.ts';
 import { handOverSession } from '../../src/island/features/hand-over/state-transfers.ts';
-import type { Packed } from '../../src/protocol/frame.ts';
 
 it('backs up the optimizer state of the uploaded step, although training has overlapped the merge', async () => {
   let step = 10;

@@ -1,15 +1,15 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
+import { prepareData } from '../../src/data/preparation/prepare-data.ts';
+import { pack } from '../../src/exchange/outer/fragments/fragments.ts';
 import { EngineHolder } from '../../src/island/node/suspension/engine-holder.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf } from '../../src/ml/layout/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import type { EngineChoice } from '../../src/ml/pytorch/engine-choice.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { fragmentsOf, modelOf, momentumFragmentsOf } from '../../src/model-layout/layout.ts';
-import { pack } from '../../src/outer/fragments/fragments.ts';
-import { prepareData } from '../../src/run/data/prepare-data.ts';
 
 export const newFlag = () => new Int32Array(new SharedArrayBuffer(4));
 

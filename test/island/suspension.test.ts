@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
+import { type ExplainedStatus, explainedStatus, type Reason } from '../../src/exchange/protocol/status.ts';
 import { EngineSuspension } from '../../src/island/node/suspension/engine-suspension.ts';
 import { StepInterrupted } from '../../src/ml/training/step-interrupted.ts';
-import { type ExplainedStatus, explainedStatus, type Reason } from '../../src/protocol/status.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { suspendableTrainer } from './suspendable-trainer.ts';
 

@@ -1,14 +1,14 @@
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { batchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsOfSet } from '../../src/data/examples.ts';
 import { streamOf } from '../../src/data/token-stream.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { type DataSizes, modelOf, trainingOf } from '../../src/ml/layout/layout.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterSpec } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { type DataSizes, modelOf, trainingOf } from '../../src/model-layout/layout.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /** Reference losses for other engines: small runs whose data and initial parameters follow from a formula. */

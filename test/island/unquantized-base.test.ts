@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { beforeAll, expect, it, vi } from 'vitest';
+import type { BuiltinRun } from '../../src/coordinator/run/prepare/prepare-run.ts';
 import { createEmbeddedEngine } from '../../src/island/trainer/embedded-engine.ts';
 import type { Runtime } from '../../src/ml/engine/session.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import type { BuiltinRun } from '../../src/run/prepare/prepare-run.ts';
 import { isWarning, type Say } from '../../src/util/notices.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
 

@@ -4,10 +4,18 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { tensorOffsets } from '../../src/coordinator/aggregation/state-pieces.ts';
+import {
+  type Checkpointed,
+  openCheckpoint,
+  saveCheckpoint,
+} from '../../src/coordinator/run/checkpoints/run-checkpoint.ts';
 import { hashOf } from '../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
+import { cutIntoFragments, type Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
+import { encodeFrames, FrameAssembler, joined, type Packed, type Transfer } from '../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../src/exchange/protocol/hash.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import { openIslandCheckpoint, saveIslandCheckpoint } from '../../src/island/trainer/checkpoint.ts';
@@ -21,10 +29,6 @@ import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { LazyArrays } from '../../src/ml/tensor/tensor-source.ts';
 import { outputsGraph } from '../../src/ml/training/training-graph.ts';
-import { cutIntoFragments, type Fragment } from '../../src/outer/fragments/fragments.ts';
-import { encodeFrames, FrameAssembler, joined, type Packed, type Transfer } from '../../src/protocol/frame.ts';
-import { contentHash } from '../../src/protocol/hash.ts';
-import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../src/run/checkpoints/run-checkpoint.ts';
 import { writePiecesAtomic } from '../../src/util/files.ts';
 import { largeModel, makeSparse, requireMark, requireMarks } from './sparse-model.ts';
 

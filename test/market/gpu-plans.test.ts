@@ -1,12 +1,12 @@
 /** Offers for a base that is larger than their GPU. Sizes follow from the shapes of Qwen3-32B, at 0.5625 bytes in NF4. */
 import { describe, expect, it } from 'vitest';
 import { MODELS } from '../../bench/gpu-trace/cases.ts';
+import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { type Conditions, wantsFor } from '../../src/market/agents/tenant/requirements.ts';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
 import { screenAll, screeningSentences } from '../../src/market/core/matching/screen.ts';
 import type { Market, Offer } from '../../src/market/core/model/state.ts';
 import { type OfferTerms, offerSchema, orderRequirementsSchema } from '../../src/market/core/model/terms.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { largeJob } from '../island/large-job.ts';
 import { BEGIN_S, keyOf, OFFER, World } from './world.ts';
 

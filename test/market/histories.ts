@@ -1,5 +1,6 @@
 import * as fc from 'fast-check';
 import { expect } from 'vitest';
+import { explainedStatusSchema } from '../../src/exchange/protocol/status.ts';
 import { escrowOf, fundsOf } from '../../src/market/core/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import type { Table } from '../../src/market/core/ledger/table.ts';
@@ -15,7 +16,6 @@ import {
   orderStatus,
   paymentStatus,
 } from '../../src/market/core/status.ts';
-import { explainedStatusSchema } from '../../src/protocol/status.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';
 

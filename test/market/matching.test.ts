@@ -1,5 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { PREFERENCES, type Preference } from '../../src/exchange/protocol/run-file/market.ts';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
 import { missingIslands, reservedIslands } from '../../src/market/core/matching/capacity.ts';
 import { type Choosable, choose } from '../../src/market/core/matching/choose.ts';
@@ -8,7 +9,6 @@ import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
 import { matchingProviders } from '../../src/market/core/matching/screen.ts';
 import { hoursAhead } from '../../src/market/core/matching/windows.ts';
 import type { OrderRequirements } from '../../src/market/core/model/terms.ts';
-import { PREFERENCES, type Preference } from '../../src/protocol/run-file/market.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from './world.ts';
 
 const RULES = { noticeS: 60, validS: 120 };

@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { resolveRunFile, storeJob } from '../../src/config/run-file.ts';
-import { preparationFileText } from '../../src/data-loading/preparation.ts';
+import { resolveRunFile, storeJob } from '../../src/coordinator/config/run-file.ts';
+import { readPreparationFile } from '../../src/coordinator/run-folder/preparation-file.ts';
+import { preparationFileText } from '../../src/data/loading/preparation.ts';
 import { upgradeSnapshot } from '../../src/migrations/run-state.ts';
-import { readPreparationFile } from '../../src/run-folder/preparation-file.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-formats-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { openModel } from '../../src/config/model-chain.ts';
+import { openModel } from '../../src/coordinator/config/model-chain.ts';
 import { saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { PYTHON } from '../pytorch/python.ts';

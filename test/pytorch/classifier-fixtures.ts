@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { runWarm, scratch } from '../e2e/command.ts';
 import { forkedPython } from './python.ts';
 

@@ -1,8 +1,8 @@
 import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { selfTestFolder } from '../../src/engine-choice/self-test.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { selfTestFolder } from '../../src/ml/engine-choice/self-test.ts';
 import { runWarm, scratch, start, startWarm } from '../e2e/command.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { expectPipeline, classifierFixture as fixture } from './classifier-fixtures.ts';

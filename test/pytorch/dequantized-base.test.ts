@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
+import { baseStorageSchema } from '../../src/exchange/protocol/base-storage.ts';
 import { withDequantizedBase } from '../../src/ml/models/dequantized-base.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import type { BaseStorage } from '../../src/ml/models/quantization.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
-import { baseStorageSchema } from '../../src/protocol/base-storage.ts';
 import { scratch } from '../e2e/command.ts';
 import { forkedPython, PYTHON } from './python.ts';
 

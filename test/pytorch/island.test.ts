@@ -1,9 +1,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { Findings } from '../../src/coordinator/run/verification/findings-file.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { LazyArrays } from '../../src/ml/tensor/tensor-source.ts';
-import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { ROOT, run, scratch, start, startWarm, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';

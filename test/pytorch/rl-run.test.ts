@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { ROOT } from '../compat/releases.ts';
-import { served } from '../rl/served-run.ts';
+import { served } from '../coordinator/rl/served-run.ts';
 import { forkedPython, PYTHON } from './python.ts';
 
 it.skipIf(PYTHON === undefined)('an RL run learns with both roles on PyTorch, and rejects no rollout', async () => {

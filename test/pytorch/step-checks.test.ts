@@ -2,10 +2,10 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
-import { writeData, writeTransformersBase } from '../combinations/material.ts';
+import { startDatasetHub } from '../data/hub/dataset-hub.ts';
 import { scratch } from '../e2e/command.ts';
 import { expectVerified, verifiedRun } from '../e2e/verified-run.ts';
-import { startDatasetHub } from '../hub/dataset-hub.ts';
+import { writeData, writeTransformersBase } from '../exchange/combinations/material.ts';
 import { forkedPython, PYTHON } from './python.ts';
 
 it.skipIf(PYTHON === undefined)(

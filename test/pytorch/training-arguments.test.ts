@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { expect, it } from 'vitest';
-import { FOREIGN_SETTINGS } from '../../src/config/training-arguments.ts';
+import { FOREIGN_SETTINGS } from '../../src/coordinator/config/training-arguments.ts';
 import { forkedPython, PYTHON } from './python.ts';
 
 const LIST_FIELDS = `

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { hasWine, WINE } from '../../scripts/install/wine.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import { askPage } from '../../src/provider-page/page-address.ts';
+import { askPage } from '../../src/energy/provider-page/page-address.ts';
 import { VERSION } from '../../src/util/package.ts';
 import { ROOT, scratch } from '../e2e/command.ts';
 import { startCommunity } from '../host/community/server.ts';

@@ -4,7 +4,7 @@ import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { ROOT, run, scratch, start } from '../e2e/command.ts';
 import { CTRL_C, CTRL_D, inTerminal } from '../e2e/terminal.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, onTestFinished } from 'vitest';
 import { findProxy } from '../../scripts/install/proxies.mjs';
-import { listen, testProxyClients } from '../net/proxy-clients.ts';
+import { listen, testProxyClients } from '../exchange/net/proxy-clients.ts';
 
 /** `openssl passwd -apr1` of `PROXY_LOGIN`. */
 const USERS = 'pupil:$apr1$35HTtvXB$Z15kDMc/Rlc0xE245qREZ1\n';

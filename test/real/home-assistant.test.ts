@@ -5,7 +5,7 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { VERSION } from '../../scripts/install/home-assistant.mjs';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { MAIN, NOVEL, ROOT, scratch, tinyRun } from '../e2e/command.ts';
 import type { Change } from './sunny-home.ts';
 

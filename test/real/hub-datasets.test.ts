@@ -5,10 +5,10 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { installDatasetsLibrary } from '../../scripts/install/datasets-library.mjs';
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import { trustedFiles } from '../../src/data-loading/data-files.ts';
-import { fetchHubDatasets } from '../../src/hub/dataset.ts';
-import { LAYOUTS, pushLayouts, startDatasetHub } from '../hub/dataset-hub.ts';
+import { resolveRunFile } from '../../src/coordinator/config/run-file.ts';
+import { fetchHubDatasets } from '../../src/data/hub/dataset.ts';
+import { trustedFiles } from '../../src/data/loading/data-files.ts';
+import { LAYOUTS, pushLayouts, startDatasetHub } from '../data/hub/dataset-hub.ts';
 
 /** The real `huggingface_hub`, `datasets` and `pyarrow` read the mock Hub. Heliotrope must get the same rows from it. */
 

@@ -8,8 +8,8 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { installHuggingFaceClient } from '../../scripts/install/hugging-face-client.mjs';
-import { tokenOf } from '../../src/hub/local-cache.ts';
-import { fetchHubModel, placeOfModel } from '../../src/hub/model.ts';
+import { tokenOf } from '../../src/data/hub/local-cache.ts';
+import { fetchHubModel, placeOfModel } from '../../src/data/hub/model.ts';
 
 /** The real `hf` command logs in and downloads from a mock Hub on loopback. Heliotrope then reads what it stored. */
 

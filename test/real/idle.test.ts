@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { missingDesktopPrograms } from '../../scripts/install/desktops.mjs';
-import { desktopIdleMs } from '../../src/provider/inputs/desktop-idle.ts';
-import { IdleWatch } from '../../src/provider/inputs/idle.ts';
+import { desktopIdleMs } from '../../src/energy/provider/inputs/desktop-idle.ts';
+import { IdleWatch } from '../../src/energy/provider/inputs/idle.ts';
 
 describe.skipIf(missingDesktopPrograms().length > 0)('a real desktop', () => {
   const children: ChildProcess[] = [];

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
-import type { MachineList } from '../../src/api-schemas/machines.ts';
+import type { MachineList } from '../../src/api/schemas/machines.ts';
 import { scratch } from '../e2e/command.ts';
 import { startCommunity } from '../host/community/server.ts';
 import { startProvider, TIMEOUT_MS } from '../web/home-page.ts';

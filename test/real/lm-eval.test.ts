@@ -2,8 +2,6 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { scratch } from '../e2e/command.ts';
-import { PYTHON } from '../pytorch/python.ts';
 import {
   CASES,
   expectAgreement,
@@ -11,7 +9,9 @@ import {
   modelFolder,
   type Reference,
   scoreCase,
-} from '../run/tasks/lm-eval-cases.ts';
+} from '../coordinator/run/tasks/lm-eval-cases.ts';
+import { scratch } from '../e2e/command.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 const HAS_LM_EVAL = 'import importlib.util as u, sys; sys.exit(not u.find_spec("lm_eval"))';
 const isInstalled = PYTHON !== undefined && spawnSync(PYTHON, ['-c', HAS_LM_EVAL]).status === 0;

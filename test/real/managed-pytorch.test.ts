@@ -10,14 +10,14 @@ import { existsSync, globSync, readdirSync, readFileSync, realpathSync, rmSync, 
 import path from 'node:path';
 import { strToU8, zipSync } from 'fflate';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { type Build, chooseBuilds, KERNEL_PACKAGES, PACKAGES } from '../../src/accelerator/install/builds.ts';
-import { checkPytorch } from '../../src/accelerator/install/check.ts';
-import { findManaged, markInUse, pytorchFolder, recordFile } from '../../src/accelerator/install/environment.ts';
-import { download, listFiles } from '../../src/accelerator/install/index-client.ts';
-import { readIndexSettings } from '../../src/accelerator/install/index-settings.ts';
-import { installWithConsent, obtainPytorch } from '../../src/accelerator/install/obtain.ts';
-import { UV_VERSION, UV_WHEELS } from '../../src/accelerator/install/uv.ts';
-import { emptyHome, localIndex, requireLogin } from '../accelerator/local-index.ts';
+import { type Build, chooseBuilds, KERNEL_PACKAGES, PACKAGES } from '../../src/ml/accelerator/install/builds.ts';
+import { checkPytorch } from '../../src/ml/accelerator/install/check.ts';
+import { findManaged, markInUse, pytorchFolder, recordFile } from '../../src/ml/accelerator/install/environment.ts';
+import { download, listFiles } from '../../src/ml/accelerator/install/index-client.ts';
+import { readIndexSettings } from '../../src/ml/accelerator/install/index-settings.ts';
+import { installWithConsent, obtainPytorch } from '../../src/ml/accelerator/install/obtain.ts';
+import { UV_VERSION, UV_WHEELS } from '../../src/ml/accelerator/install/uv.ts';
+import { emptyHome, localIndex, requireLogin } from '../ml/accelerator/local-index.ts';
 
 const CLI = path.resolve('src/cli/main.ts');
 const [PYTHON, PYTHON_VERSION, STDLIB] = execFileSync('python3', [

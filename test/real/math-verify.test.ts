@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { builtinReward } from '../../src/rl/rewards.ts';
+import { builtinReward } from '../../src/coordinator/rl/rewards.ts';
 import { AGREED, DIFFERENT } from '../data/numeric-cases.ts';
 import { hasPackage, reference } from './records-reference.ts';
 

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findModbusPython } from '../../scripts/install/modbus-server.mjs';
-import { read, type Said } from '../meters/said.ts';
+import { read, type Said } from '../energy/meters/said.ts';
 import { wordsOf } from '../services/modbus-device.ts';
 import { freePort, listening } from '../services/ports.ts';
 

@@ -4,7 +4,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { openModel } from '../../src/config/model-chain.ts';
+import { openModel } from '../../src/coordinator/config/model-chain.ts';
+import { resolveLora } from '../../src/coordinator/run/prepare/lora-settings.ts';
+import { modelSchema } from '../../src/exchange/protocol/run-file/model.ts';
+import { baseModelOf, jobModelOf } from '../../src/ml/layout/layout.ts';
 import { mergeAdapters, saveAdapter } from '../../src/ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../src/ml/models/hugging-face.ts';
 import { KNOWN_MODEL_TYPES } from '../../src/ml/models/known-model-types.ts';
@@ -14,9 +17,6 @@ import { autoClassOf } from '../../src/ml/models/text-config.ts';
 import { initializeParameters, type ParameterSpec, trainable } from '../../src/ml/tensor/parameters.ts';
 import { writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { inStoredPrecision, joinArrays, type LazyArrays, sourceOf } from '../../src/ml/tensor/tensor-source.ts';
-import { baseModelOf, jobModelOf } from '../../src/model-layout/layout.ts';
-import { modelSchema } from '../../src/protocol/run-file/model.ts';
-import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
 import { PYTHON } from '../pytorch/python.ts';
 
 /** The multimodal model around a text model. test/model-types/ has the library's other types. */

@@ -8,10 +8,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { findVtn, findVtnPostgres } from '../../scripts/install/openadr-vtn.mjs';
+import { openSite } from '../../src/energy/provider/control-loop.ts';
 import { gridOperatorSchema } from '../../src/energy/site/grid-operator-schema.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { GridOperator } from '../../src/energy/sources/grid-operator.ts';
-import { openSite } from '../../src/provider/control-loop.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 
 const HOUR = 3_600_000;

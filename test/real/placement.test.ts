@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';

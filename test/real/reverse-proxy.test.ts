@@ -12,11 +12,11 @@ import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { findProxy } from '../../scripts/install/proxies.mjs';
+import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
-import { tlsOf } from '../../src/listener/tls.ts';
+import { tlsOf } from '../../src/host/listener/tls.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
-import { newIdentity } from '../../src/protocol/identity.ts';
 import { ROOT, run, scratch } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 

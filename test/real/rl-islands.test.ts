@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
+import { served } from '../coordinator/rl/served-run.ts';
 import { PYTHON } from '../pytorch/python.ts';
-import { served } from '../rl/served-run.ts';
 
 /** Reinforcement learning through `serve` and `join`, with released hosts and islands. */
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
 import { writeRlRun } from './rl-run.ts';
 

@@ -4,10 +4,10 @@ import { globSync, mkdirSync, readFileSync, rmSync, statSync, symlinkSync, write
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { pythonEnvironment } from '../../src/accelerator/install/environment.ts';
-import { storedJobOf } from '../../src/config/run-file.ts';
+import { storedJobOf } from '../../src/coordinator/config/run-file.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import type { Summary } from '../../src/report/summary.ts';
+import { pythonEnvironment } from '../../src/ml/accelerator/install/environment.ts';
 import { checkOut } from '../compat/releases.ts';
 import { type Running, scratch, start } from '../e2e/command.ts';
 import { ALWAYS, openedMarket } from '../e2e/on-market.ts';

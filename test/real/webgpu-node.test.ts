@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { probeEngine } from '../../src/engine-choice/probe.ts';
+import { probeEngine } from '../../src/ml/engine-choice/probe.ts';
 
 /** The software adapter in Debian's chromium-common. */
 const SWIFTSHADER = '/usr/lib/chromium/vk_swiftshader_icd.json';

@@ -1,9 +1,9 @@
 /** Trains on the CPU and on WebGPU, and prints what `webgpu-node.test.ts` compares. Needs a Vulkan driver at start. */
 
-import { BENCHMARK_TRAINING, randomBatch } from '../../src/engine-choice/benchmark.ts';
 import { onnxRuntime } from '../../src/ml/engine/native-library.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { Runtime } from '../../src/ml/engine/session.ts';
+import { BENCHMARK_TRAINING, randomBatch } from '../../src/ml/engine-choice/benchmark.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';

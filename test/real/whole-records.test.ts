@@ -3,11 +3,11 @@ import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { validationLines } from '../../bench/common/record-split.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, run, scratch } from '../e2e/command.ts';
 import { PYTHON } from '../pytorch/python.ts';
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { closeSync, existsSync, openSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { createRunFolder, findRun } from '../../src/coordinator/run-folder/run-folder.ts';
+import { removeRunFolder } from '../../src/coordinator/run-folder/run-secrets.ts';
 import { scriptPriceMicro } from '../../src/market/agents/provider/prices.ts';
-import { createRunFolder, findRun } from '../../src/run-folder/run-folder.ts';
-import { removeRunFolder } from '../../src/run-folder/run-secrets.ts';
 import { renamePathAsync } from '../../src/util/platform/files.ts';
 
 const folder = process.argv[2]!;

@@ -54,8 +54,12 @@ describe('in this repository', () => {
   const references = new References(files);
 
   it.each([
-    ['src/run/lifecycle/conclude.ts', 'test/e2e/train.test.ts', 'test/outer/codecs.test.ts'],
-    ['src/protocol/vectors/codecs.json', 'python/tests/codecs/test_codecs.py', 'test/outer/codecs.test.ts'],
+    ['src/coordinator/run/lifecycle/conclude.ts', 'test/e2e/train.test.ts', 'test/exchange/outer/codecs.test.ts'],
+    [
+      'src/exchange/protocol/vectors/codecs.json',
+      'python/tests/codecs/test_codecs.py',
+      'test/exchange/outer/codecs.test.ts',
+    ],
     ['python/src/heliotrope/codecs/top_k.py', 'test/pytorch/island.test.ts', 'test/e2e/train.test.ts'],
     ['web/src/App.svelte', 'test/web/dashboard.test.ts', 'test/e2e/train.test.ts'],
   ])('%s affects %s, and not %s', (changed, affected, unaffected) => {

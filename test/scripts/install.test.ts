@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { UV_VERSION } from '../../src/accelerator/install/uv.ts';
+import { UV_VERSION } from '../../src/ml/accelerator/install/uv.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 let folder: string;

@@ -138,9 +138,9 @@ describe('the order of starting', () => {
 
 describe('the command line', () => {
   it('selects by path in either tier, and passes other options to vitest', () => {
-    const words = ['test/outer/', '-t', 'codecs', '--bail=1', './python/tests/codecs'];
+    const words = ['test/exchange/outer/', '-t', 'codecs', '--bail=1', './python/tests/codecs'];
     expect(parseRequest(words).vitestOptions).toEqual(['-t', 'codecs', '--bail=1']);
-    const expected = testFiles(files).filter((file) => /^(test\/outer|python\/tests\/codecs)\//.test(file));
+    const expected = testFiles(files).filter((file) => /^(test\/exchange\/outer|python\/tests\/codecs)\//.test(file));
     expect(selected(...words)).toEqual(expected);
     expect(expected.filter((file) => integration.includes(file) && file.endsWith('.ts'))).not.toEqual([]);
   });
@@ -165,7 +165,7 @@ describe('the command line', () => {
     ['--record -t name', /whole files/],
     ['--record --prefetch', /installers/],
     ['--prefetch --integration', /without paths/],
-    ['--prefetch test/outer', /without paths/],
+    ['--prefetch test/exchange/outer', /without paths/],
     ['--quick --integration', /different suites/],
     ['python/tests/codecs -k int4', /npm run test:python/],
     ['-u no-such-file', /No test file/],

@@ -1,5 +1,5 @@
-import type { LiveRecord } from '../../src/report/records.ts';
-import { streamMetrics } from '../../src/run-folder/metrics-file.ts';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import { streamMetrics } from '../../src/coordinator/run-folder/metrics-file.ts';
 
 /** Consistency checks on the merge records in a run's metrics log. */
 export interface MergeAudit {

@@ -7,7 +7,7 @@ import { json, text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { crc32 } from 'node:zlib';
 import { generate } from 'selfsigned';
-import type { Payload } from '../../src/protocol/frame.ts';
+import type { Payload } from '../../src/exchange/protocol/frame.ts';
 
 /**
  * A mock of the Hugging Face Hub on a loopback port. It serves one public model, and accepts multipart Git LFS uploads,

@@ -3,9 +3,9 @@
  * result is the first model minus one multiple of each island's vector, which a few scalars give.
  */
 import path from 'node:path';
+import type { LiveRecord } from '../../src/coordinator/report/records.ts';
+import { streamMetrics } from '../../src/coordinator/run-folder/metrics-file.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import type { LiveRecord } from '../../src/report/records.ts';
-import { streamMetrics } from '../../src/run-folder/metrics-file.ts';
 import { auditMerges } from './merge-audit.ts';
 
 type Merge = LiveRecord & { readonly kind: 'merge' };

@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { connect, type Socket } from 'node:net';
-import { helloText, type Identity, newIdentity } from '../../src/protocol/identity.ts';
-import { RUN_PATH } from '../../src/protocol/messages.ts';
+import { helloText, type Identity, newIdentity } from '../../src/exchange/protocol/identity.ts';
+import { RUN_PATH } from '../../src/exchange/protocol/messages.ts';
 import { helloOf } from '../coordinator/hosted.ts';
 
 /**

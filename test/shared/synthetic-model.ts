@@ -1,4 +1,5 @@
 import { trainBpe } from '../../src/data/bpe-training.ts';
+import type { Payload } from '../../src/exchange/protocol/frame.ts';
 import { configReader } from '../../src/ml/models/config-reader.ts';
 import { parametersOf, readModelConfig } from '../../src/ml/models/model.ts';
 import { SHARD_BYTES } from '../../src/ml/models/shards.ts';
@@ -6,7 +7,6 @@ import { float32ToBfloat16 } from '../../src/ml/tensor/half.ts';
 import { elementsOf, initializeParameter } from '../../src/ml/tensor/parameters.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import type { TensorSource } from '../../src/ml/tensor/tensor-source.ts';
-import type { Payload } from '../../src/protocol/frame.ts';
 
 /** A Hub repository with random bfloat16 weights. Its files are computed when they are read, so they take no disk. */
 

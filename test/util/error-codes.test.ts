@@ -6,15 +6,15 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { afterAll, describe, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
-import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/coordinator/config/identity-file.ts';
 import { DataError, dataKeysAt } from '../../src/data/data-keys.ts';
 import { openWhole } from '../../src/data/text/corpus.ts';
+import { modeObstacles } from '../../src/energy/provider/site-file.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
+import { departureCode, refusalSubcode, runEndedSentence } from '../../src/exchange/protocol/released-sentences.ts';
 import { routeErrorOf } from '../../src/island/node/transport/route-errors.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { forInference } from '../../src/ml/pytorch/pytorch-inference.ts';
-import { departureCode, refusalSubcode, runEndedSentence } from '../../src/protocol/released-sentences.ts';
-import { modeObstacles } from '../../src/provider/site-file.ts';
 import { errorFromJson, HelioError } from '../../src/util/errors.ts';
 import { sqliteCode } from '../../src/util/sqlite-errors.ts';
 

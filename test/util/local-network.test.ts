@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest';
+import { unreachable } from '../../src/energy/meters/core/fault.ts';
 import { routeErrorOf } from '../../src/island/node/transport/route-errors.ts';
-import { unreachable } from '../../src/meters/core/fault.ts';
 
 const failure = (code: string): Error => Object.assign(new Error(`connect ${code} 192.168.1.20:502`), { code });
 

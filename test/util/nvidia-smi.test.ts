@@ -6,13 +6,13 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { detectGpus } from '../../src/accelerator/gpus/detect.ts';
-import { machineMeter } from '../../src/meters/machine/machine.ts';
-import { type System, thisSystem } from '../../src/meters/machine/system.ts';
-import { gpuUseSampler } from '../../src/provider/gpu/process-use.ts';
-import { deviceTemperatureC } from '../../src/provider/inputs/device-temperature.ts';
+import { machineMeter } from '../../src/energy/meters/machine/machine.ts';
+import { type System, thisSystem } from '../../src/energy/meters/machine/system.ts';
+import { gpuUseSampler } from '../../src/energy/provider/gpu/process-use.ts';
+import { deviceTemperatureC } from '../../src/energy/provider/inputs/device-temperature.ts';
+import { detectGpus } from '../../src/ml/accelerator/gpus/detect.ts';
 import { runNvidiaSmi } from '../../src/util/nvidia-smi.ts';
-import { recordedMachine } from '../accelerator/recorded-machine.ts';
+import { recordedMachine } from '../ml/accelerator/recorded-machine.ts';
 
 const ONE_CARD_LOST = `#!/bin/sh
 echo 'Unable to determine the device handle for GPU 0000:0B:00.0: Unknown Error'

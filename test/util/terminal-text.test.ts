@@ -10,10 +10,10 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { status } from '../../src/cli/commands/status.ts';
 import { print, printJson, tell } from '../../src/cli/common/context.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../../src/cli/live/progress-display.ts';
-import { writeServed } from '../../src/listener/addresses.ts';
-import { describeRecord } from '../../src/report/describe-record.ts';
-import type { Summary } from '../../src/report/summary.ts';
-import { reportLines } from '../../src/report/summary-text.ts';
+import { describeRecord } from '../../src/coordinator/report/describe-record.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
+import { reportLines } from '../../src/coordinator/report/summary-text.ts';
+import { writeServed } from '../../src/host/listener/addresses.ts';
 import { coloured, escaped, json, plain, sanitized } from '../../src/util/terminal-text.ts';
 
 let out = '';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { Curve } from '../../src/api-schemas/history.ts';
-import { differences, incomparableIn, settingsOf } from '../../src/config/run-differences.ts';
+import type { Curve } from '../../src/api/schemas/history.ts';
+import { differences, incomparableIn, settingsOf } from '../../src/coordinator/config/run-differences.ts';
 import { canBeAxis, selectXAxis, smooth, spread } from '../../web/src/charts/curves.ts';
 import { lossChart } from '../../web/src/charts/step-lines.ts';
 import { distinctTicks, rangeFromZero, rangeWithin, ticks } from '../../web/src/charts/ticks.ts';

@@ -6,8 +6,8 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { type OpenDashboard, openDashboard } from '../../scripts/test/open-dashboard.mjs';
-import type { Events } from '../../src/api-schemas/history.ts';
-import type { EndedSummary } from '../../src/run-folder/summary-file.ts';
+import type { Events } from '../../src/api/schemas/history.ts';
+import type { EndedSummary } from '../../src/coordinator/run-folder/summary-file.ts';
 import { scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 import { expectAccessible } from './page-checks.ts';
 

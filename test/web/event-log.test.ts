@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { Events, EventView } from '../../src/api-schemas/history.ts';
+import type { Events, EventView } from '../../src/api/schemas/history.ts';
 import { withNewest, withOlder } from '../../web/src/data/event-log.ts';
 
 const eventAt = (atS: number): EventView => ({

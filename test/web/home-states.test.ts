@@ -4,7 +4,7 @@ import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
-import { readSiteFile } from '../../src/provider/site-file.ts';
+import { readSiteFile } from '../../src/energy/provider/site-file.ts';
 import { linkIn, run, scratch, startWarm, tinyRun } from '../e2e/command.ts';
 import { httpDevice } from '../services/http-device.ts';
 import { slowDownSteps } from '../slow-steps.ts';

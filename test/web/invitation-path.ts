@@ -4,7 +4,7 @@ import { copyFileSync, mkdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Browser, Page } from 'playwright-core';
 import { expect } from 'vitest';
-import type { InvitedMachine } from '../../src/api-schemas/machines.ts';
+import type { InvitedMachine } from '../../src/api/schemas/machines.ts';
 import { type CommunityServer, TEXT } from '../host/community/server.ts';
 import { check, openHomePage, SCREENSHOTS, TIMEOUT_MS } from './home-page.ts';
 

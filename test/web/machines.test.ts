@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import type { Invited } from '../../src/api-schemas/community.ts';
+import type { Invited } from '../../src/api/schemas/community.ts';
 import { machineCodeIn } from '../../src/market/agents/machine-link.ts';
 import { idleMachine } from '../host/community/idle-machine.ts';
 import { startCommunity, TEXT } from '../host/community/server.ts';

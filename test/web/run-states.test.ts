@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import type { Summary } from '../../src/report/summary.ts';
+import type { Summary } from '../../src/coordinator/report/summary.ts';
 import { linkIn, run, scratch, startWarm, tinyRun } from '../e2e/command.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 

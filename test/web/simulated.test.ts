@@ -4,9 +4,9 @@ import { parse } from 'csv-parse/sync';
 import { expect, it, onTestFinished } from 'vitest';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { openDashboard } from '../../scripts/test/open-dashboard.mjs';
+import { simulateWorld } from '../../src/api/simulate/simulation.ts';
+import { parseWorld, type WorldFile } from '../../src/api/simulate/world-file.ts';
 import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
-import { simulateWorld } from '../../src/simulate/simulation.ts';
-import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';
 
 const LAB = `lab-${'0123456789'.repeat(5)}`;

@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import type { JobList } from '../../src/api-schemas/community.ts';
+import type { JobList } from '../../src/api/schemas/community.ts';
 import { type Caller, runFile, startCommunity, startProvider, TEXT } from '../host/community/server.ts';
 
 it.skipIf(findChromium() === undefined)(

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
-import type { HostedJob, Invited, JobList } from '../../src/api-schemas/community.ts';
+import type { HostedJob, Invited, JobList } from '../../src/api/schemas/community.ts';
 import { reasonOf } from '../../web/src/pages/job/text.ts';
 import { Caller, startCommunity, startProvider } from '../host/community/server.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { IslandView } from '../../src/api-schemas/islands.ts';
-import type { RunLine } from '../../src/api-schemas/runs.ts';
+import type { IslandView } from '../../src/api/schemas/islands.ts';
+import type { RunLine } from '../../src/api/schemas/runs.ts';
 import { shareTexts } from '../../web/src/data/share.ts';
 import { describeIsland, describeRuns, pauseTexts, solarModeNote, trafficText } from '../../web/src/data/text.ts';
 

@@ -6,9 +6,9 @@ import { DEFAULT_POLICY } from '../../../src/energy/policy/policy-schema.ts';
 import { HOUR_MS, type Series } from '../../../src/energy/series.ts';
 import type { Fleet } from '../../../src/energy/simulate/fleet.ts';
 import { decidedW, siteOf } from '../../../src/energy/simulate/hourly-decision.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
-import type { GridPlan } from '../../../src/protocol/forecast.ts';
-import { ENDLESS_STEPS } from '../../../src/protocol/run-file/endless.ts';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
+import type { GridPlan } from '../../../src/exchange/protocol/forecast.ts';
+import { ENDLESS_STEPS } from '../../../src/exchange/protocol/run-file/endless.ts';
 import { Outlooks } from './outlooks.ts';
 import type { FleetNow, Strategy } from './run-fleet.ts';
 

@@ -1,4 +1,4 @@
-"""Batch order, compared with the Node implementation (`src/protocol/vectors/batches.json`)."""
+"""Batch order, compared with the Node implementation (`src/exchange/protocol/vectors/batches.json`)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from heliotrope.builtin.data.permutation import block_shuffle, permutation
 from heliotrope.builtin.data.seeded_random import random_words
 
 ROOT = Path(__file__).parents[3]
-VECTORS = json.loads((ROOT / "src/protocol/vectors/batches.json").read_text())
+VECTORS = json.loads((ROOT / "src/exchange/protocol/vectors/batches.json").read_text())
 TEXT = VECTORS["text"]
 TOKENS = np.array([t["id"] + (0 if t["counts"] else MASKED) for t in TEXT["tokens"]], np.uint32)
 STARTS = np.array(TEXT["documents"])

@@ -23,13 +23,13 @@ def test_the_engine_extra_has_the_packages_of_the_managed_install() -> None:
     project = tomllib.loads((ROOT / "python/pyproject.toml").read_text())["project"]
     listed = map(Requirement, project["dependencies"] + project["optional-dependencies"]["engine"])
     allowed = {each.name: each.specifier for each in listed}
-    builds = (ROOT / "src/accelerator/install/builds.ts").read_text()
+    builds = (ROOT / "src/ml/accelerator/install/builds.ts").read_text()
     managed = dict(re.findall(r"^  '([\w-]+)==([\d.]+)',$", builds, re.MULTILINE))
     assert "pillow" in managed
     assert [name for name, version in managed.items() if version not in allowed.get(name, ())] == []
     minimum = ".".join(map(str, _MIN_VERSION))
     assert allowed["transformers"] == f">={minimum}"
-    assert f"= '{minimum}';" in (ROOT / "src/engine-choice/transformers-version.ts").read_text()
+    assert f"= '{minimum}';" in (ROOT / "src/ml/engine-choice/transformers-version.ts").read_text()
 
 
 def test_the_remedy_installs_into_the_python_that_lacks_the_library(

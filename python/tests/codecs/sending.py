@@ -16,7 +16,7 @@ NUMBER_CODECS: Final = ("f32", "f16", "bf16", "int8", "int4", "e3m0", "int2", "s
 COMPOUND_CODECS: Final = ("top-1/64+int4", "top-1/8+f32", "top-1/3+bf16", "low-rank-4+int8", "low-rank-2+f32")
 
 VECTORS: Final[dict[str, Any]] = json.loads(
-    (Path(__file__).parents[3] / "src/protocol/vectors/codecs.json").read_text(encoding="utf-8")
+    (Path(__file__).parents[3] / "src/exchange/protocol/vectors/codecs.json").read_text(encoding="utf-8")
 )
 
 

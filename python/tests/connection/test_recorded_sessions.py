@@ -1,4 +1,4 @@
-"""The connection against a coordinator that replays `src/protocol/vectors/session*.jsonl`."""
+"""The connection against a coordinator that replays `src/exchange/protocol/vectors/session*.jsonl`."""
 
 import asyncio
 import json

@@ -191,7 +191,7 @@ def test_a_script_for_trainer_gives_a_classifier(checkpoints: Path, monkeypatch:
         "--input-type=module",
         "-e",
         MOCK_HUB,
-        (ROOT / "test/hub/upload-hub.ts").as_uri(),
+        (ROOT / "test/data/hub/upload-hub.ts").as_uri(),
     ]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as hub:
         endpoint = hub.stdout.readline().strip()

@@ -411,5 +411,5 @@ for (const keys of JSON.parse(process.argv[2])) {
   const entries = Object.entries({ model: 'a/b', data: 'a.txt', ...keys });
   withOverrides(undefined, {}, entries.map(([key, value]) => ({ flag: key, key, value })));
 }"""
-    module = (ROOT / "src/config/overrides.ts").as_uri()
+    module = (ROOT / "src/coordinator/config/overrides.ts").as_uri()
     subprocess.check_call([*HELIOTROPE[:2], "--input-type=module", "-e", script, module, json.dumps(listed)])

@@ -1,4 +1,4 @@
-"""Loads `src/protocol/vectors`, the test vectors for every implementation."""
+"""Loads `src/exchange/protocol/vectors`, the test vectors for every implementation."""
 
 import base64
 import json
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-_FOLDER = Path(__file__).parents[3] / "src/protocol/vectors"
+_FOLDER = Path(__file__).parents[3] / "src/exchange/protocol/vectors"
 
 
 def vectors(name: str) -> Any:

@@ -1,13 +1,13 @@
 /** Selects a joining island's engine: at its start, for a run that needs PyTorch, and when a GPU appears. */
 
-import { awaitGpu } from '../../engine-choice/late-gpu.ts';
-import { type KnownRun, MACHINE, type SelectionContext, selectEngine } from '../../engine-choice/select-engine.ts';
-import { readSelection, type Selection } from '../../engine-choice/selection.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import type { Terms } from '../../island/core/contract.ts';
 import { minParameterCounts } from '../../island/core/memory-need.ts';
 import { readTerms } from '../../island/node/federation/read-terms.ts';
 import type { NodeIslandOptions } from '../../island/node/run-island.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import { awaitGpu } from '../../ml/engine-choice/late-gpu.ts';
+import { type KnownRun, MACHINE, type SelectionContext, selectEngine } from '../../ml/engine-choice/select-engine.ts';
+import { readSelection, type Selection } from '../../ml/engine-choice/selection.ts';
 import type { IslandHome } from './home.ts';
 import type { JoinOptions } from './options.ts';
 

@@ -1,9 +1,15 @@
 /** The parts of `join` for a site with its own data: the data's ledger, the contract, the audit log and the result. */
 
 import path from 'node:path';
-import { storedJobOf } from '../../config/run-file.ts';
-import type { DataAccess } from '../../data-loading/data-access.ts';
-import { withheldScores } from '../../data-loading/site-consent.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { privacyWarnings } from '../../coordinator/report/site-warnings.ts';
+import { generatesText } from '../../coordinator/run/checkpoints/checkpoint-card.ts';
+import { nameIn } from '../../coordinator/run-folder/run-identity.ts';
+import type { DataAccess } from '../../data/loading/data-access.ts';
+import { withheldScores } from '../../data/loading/site-consent.ts';
+import type { Identity } from '../../exchange/protocol/identity.ts';
+import { EARLIER_MODEL, inEarlierModel } from '../../exchange/protocol/result.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import { requireApproved, type Terms } from '../../island/core/contract.ts';
 import { AuditFile } from '../../island/node/federation/audit-log.ts';
 import { readContract } from '../../island/node/federation/contract-file.ts';
@@ -12,12 +18,6 @@ import { openLedgerAccess } from '../../island/node/federation/ledger-access.ts'
 import { openedSumsIn } from '../../island/node/ledger/opened-sums.ts';
 import { PrivacyLedger } from '../../island/node/ledger/privacy-ledger.ts';
 import type { NodeIslandOptions } from '../../island/node/run-island.ts';
-import type { Identity } from '../../protocol/identity.ts';
-import { EARLIER_MODEL, inEarlierModel } from '../../protocol/result.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { privacyWarnings } from '../../report/site-warnings.ts';
-import { generatesText } from '../../run/checkpoints/checkpoint-card.ts';
-import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JoinOptions } from './options.ts';
 

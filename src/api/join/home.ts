@@ -1,11 +1,11 @@
 /** The home whose energy policy an island follows: a real site, or a simulated one. */
 
 import { once } from 'node:events';
-import type { IslandLocation } from '../../protocol/location.ts';
-import type { OpenSite } from '../../provider/control-loop.ts';
-import { readClock } from '../../simulate/homes/site-clock.ts';
+import type { OpenSite } from '../../energy/provider/control-loop.ts';
+import type { IslandLocation } from '../../exchange/protocol/location.ts';
 import type { Say } from '../../util/notices.ts';
 import { siteFolder } from '../../util/state-folder.ts';
+import { readClock } from '../simulate/homes/site-clock.ts';
 import type { JoinOptions } from './options.ts';
 
 export interface IslandHome
@@ -36,10 +36,10 @@ async function open(
 ): Promise<IslandHome | undefined> {
   // Both kinds are loaded on demand, because most islands have no home.
   if (simulatedHome !== undefined) {
-    const { openSimulatedHome } = await import('../../launch/simulated/simulated-home.ts');
+    const { openSimulatedHome } = await import('../launch/simulated/simulated-home.ts');
     return openSimulatedHome(simulatedHome, readClock(siteClock ?? ''), state ?? siteFolder(environment));
   }
   if (site === undefined) return undefined;
-  const { openHomeOf } = await import('../../provider/home.ts');
+  const { openHomeOf } = await import('../../energy/provider/home.ts');
   return openHomeOf(site, environment, notify);
 }

@@ -1,9 +1,9 @@
 /** Turns what the user gave `join` into an invitation link. */
 
-import { findRuns } from '../../net/lan/discovery.ts';
-import type { Search } from '../../net/lan/join-by-code.ts';
-import { CODE_PATTERN } from '../../net/lan/join-code.ts';
-import { type InvitationLink, readLink } from '../../protocol/invitation.ts';
+import { findRuns } from '../../exchange/net/lan/discovery.ts';
+import type { Search } from '../../exchange/net/lan/join-by-code.ts';
+import { CODE_PATTERN } from '../../exchange/net/lan/join-code.ts';
+import { type InvitationLink, readLink } from '../../exchange/protocol/invitation.ts';
 
 export const LAN_SEARCH_S = 4;
 
@@ -29,7 +29,7 @@ export async function resolveLink(
     );
   };
   // Loaded on demand, because it brings in a web framework.
-  const { linkByCode } = await import('../../net/lan/join-by-code.ts');
+  const { linkByCode } = await import('../../exchange/net/lan/join-by-code.ts');
   try {
     const link = await linkByCode({ code: where.toLowerCase(), candidates, say: notify, signal });
     if (!link.secure)

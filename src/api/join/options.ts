@@ -3,10 +3,10 @@
 import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
 import path from 'node:path';
-import type { EngineOptions } from '../../engine-choice/options.ts';
-import { type PublicProfile, publicProfileSchema } from '../../protocol/public-profile.ts';
-import type { LinkOptions } from '../../provider/bandwidth-limits.ts';
-import { readSiteFile } from '../../provider/site-file.ts';
+import type { LinkOptions } from '../../energy/provider/bandwidth-limits.ts';
+import { readSiteFile } from '../../energy/provider/site-file.ts';
+import { type PublicProfile, publicProfileSchema } from '../../exchange/protocol/public-profile.ts';
+import type { EngineOptions } from '../../ml/engine-choice/options.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export interface JoinOptions extends LinkOptions, EngineOptions {

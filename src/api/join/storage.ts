@@ -1,14 +1,14 @@
 /** Where a joining island keeps its state, how much it may keep, and what it deletes after the run. */
 
 import path from 'node:path';
+import { DiskQuota } from '../../energy/provider/run-state/disk-quota.ts';
+import { ProviderRun } from '../../energy/provider/run-state/provider-run.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
+import type { InvitationLink } from '../../exchange/protocol/invitation.ts';
 import type { NodeIslandOptions } from '../../island/node/run-island.ts';
 import { BaseCache, baseCacheFolder } from '../../island/node/storage/base-cache.ts';
 import { openLocalBase } from '../../island/node/storage/local-base.ts';
 import { runFolderIn } from '../../island/node/storage/run-state.ts';
-import type { InvitationLink } from '../../protocol/invitation.ts';
-import { DiskQuota } from '../../provider/run-state/disk-quota.ts';
-import { ProviderRun } from '../../provider/run-state/provider-run.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import type { JoinOptions } from './options.ts';
 

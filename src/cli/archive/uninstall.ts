@@ -4,7 +4,7 @@ import { existsSync, readdirSync, rmdirSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { CACHE_FOLDER } from '../../../bin/runtime.mjs';
-import { PROGRAM } from '../../provider/setup/install-service.ts';
+import { PROGRAM } from '../../energy/provider/setup/install-service.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { REMOVE_FOLDER } from '../../util/platform/files.ts';

@@ -2,10 +2,10 @@
 import { randomBytes } from 'node:crypto';
 import { isIPv6 } from 'node:net';
 import { hostname } from 'node:os';
+import { faultText } from '../../coordinator/report/records.ts';
+import { isLoopback } from '../../exchange/net/address.ts';
 import { type LocalModel, localOpenAiApi } from '../../host/openai/local-server.ts';
 import { PREFIX } from '../../host/openai/wire.ts';
-import { isLoopback } from '../../net/address.ts';
-import { faultText } from '../../report/records.ts';
 import { type CommandContext, print, printJson, stopSignal, tell, untilAborted } from '../common/context.ts';
 import { listen } from '../common/listen.ts';
 

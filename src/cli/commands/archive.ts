@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
-import { RECEIPTS_FILE } from '../../report/receipts-file.ts';
-import { findRun } from '../../run-folder/run-folder.ts';
-import { isReportedFinished } from '../../run-folder/summary-file.ts';
+import { RECEIPTS_FILE } from '../../coordinator/report/receipts-file.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { isReportedFinished } from '../../coordinator/run-folder/summary-file.ts';
+import { type ExportOptions, importRunArchive, writeRunArchive } from '../../ml/artifacts/archive/run-archive.ts';
 import { count } from '../../util/format.ts';
 import { runArgument } from '../../util/run-argument.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,13 +1,13 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
 import { text as readAll } from 'node:stream/consumers';
-import { requireEngineFor } from '../../engine-choice/open-inference.ts';
+import { openLanguageModel } from '../../coordinator/run/checkpoints/trained-model.ts';
+import { findModel } from '../../coordinator/run-folder/find-model.ts';
+import { checkModel } from '../../coordinator/run-folder/model-checks.ts';
+import { isRunFolder } from '../../coordinator/run-folder/run-folder.ts';
 import { modelSampling } from '../../host/inference/model-sampling.ts';
 import type { LocalModel } from '../../host/openai/local-server.ts';
-import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
-import { findModel } from '../../run-folder/find-model.ts';
-import { checkModel } from '../../run-folder/model-checks.ts';
-import { isRunFolder } from '../../run-folder/run-folder.ts';
+import { requireEngineFor } from '../../ml/engine-choice/open-inference.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,8 +1,8 @@
 import { Option } from 'commander';
 import type { ServeOptions } from '../../api/host-options.ts';
+import type { HostedJob, JobList } from '../../api/schemas/community.ts';
+import { jobProgressOf, progressText } from '../../api/schemas/progress.ts';
 import { SERVE_DEFAULTS } from '../../api/serve.ts';
-import type { HostedJob, JobList } from '../../api-schemas/community.ts';
-import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
 import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';

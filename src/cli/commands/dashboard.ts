@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { EndedRuns } from '../../coordinator/run/views/ended-runs.ts';
+import { pagesFolder } from '../../coordinator/run/views/pages-folder.ts';
+import { listRuns } from '../../coordinator/run-folder/run-folder.ts';
 import { hostApi } from '../../host/api/api.ts';
 import { Grants } from '../../host/auth/grants.ts';
-import { lastServed } from '../../listener/addresses.ts';
-import { type HostAddress, hostFolder, readHostAddress } from '../../listener/host-address.ts';
-import { EndedRuns } from '../../run/views/ended-runs.ts';
-import { pagesFolder } from '../../run/views/pages-folder.ts';
-import { listRuns } from '../../run-folder/run-folder.ts';
+import { lastServed } from '../../host/listener/addresses.ts';
+import { type HostAddress, hostFolder, readHostAddress } from '../../host/listener/host-address.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
 import { whole } from '../common/arguments.ts';

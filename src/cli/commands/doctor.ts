@@ -1,13 +1,13 @@
 import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { oldPythonProblem } from '../../accelerator/install/environment.ts';
-import { measureMachine } from '../../engine-choice/benchmark.ts';
-import { MACHINE } from '../../engine-choice/select-engine.ts';
-import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
+import { bitRate } from '../../exchange/protocol/link-quality.ts';
+import { oldPythonProblem } from '../../ml/accelerator/install/environment.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
-import { bitRate } from '../../protocol/link-quality.ts';
+import { measureMachine } from '../../ml/engine-choice/benchmark.ts';
+import { MACHINE } from '../../ml/engine-choice/select-engine.ts';
+import { describeSelection, type Selection } from '../../ml/engine-choice/selection.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';

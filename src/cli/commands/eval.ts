@@ -1,22 +1,22 @@
 import { Option } from 'commander';
-import { sourceLossesText } from '../../api-schemas/source-text.ts';
-import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
+import { sourceLossesText } from '../../api/schemas/source-text.ts';
+import { scoreText, taskSetupText } from '../../coordinator/report/task-text.ts';
+import type { PreferenceScores } from '../../coordinator/run/evaluation/evaluate-text.ts';
+import { evaluateTasks } from '../../coordinator/run/tasks/evaluate-tasks.ts';
+import { findModel } from '../../coordinator/run-folder/find-model.ts';
+import { checkModel } from '../../coordinator/run-folder/model-checks.ts';
+import type { TaskOptions } from '../../data/tasks/read-task.ts';
+import { compareWithLocal } from '../../ml/artifacts/model/compare-with-local.ts';
 import {
   type EvalOptions,
   evaluateModel,
   type ModelEvaluation,
   TEXT_FLAGS,
-} from '../../artifacts/model/evaluate-model.ts';
-import type { TaskOptions } from '../../data/tasks/read-task.ts';
-import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
+} from '../../ml/artifacts/model/evaluate-model.ts';
+import { type DeviceOption, INFERENCE_DEVICES } from '../../ml/engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
-import { comparisonLines } from '../../model-metrics/comparison.ts';
-import { metricLines } from '../../model-metrics/text.ts';
-import { scoreText, taskSetupText } from '../../report/task-text.ts';
-import type { PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
-import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
-import { findModel } from '../../run-folder/find-model.ts';
-import { checkModel } from '../../run-folder/model-checks.ts';
+import { comparisonLines } from '../../ml/metrics/comparison.ts';
+import { metricLines } from '../../ml/metrics/text.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

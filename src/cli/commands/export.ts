@@ -1,18 +1,23 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
-import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../artifacts/model/export-model.ts';
-import { pushModel } from '../../artifacts/model/push-model.ts';
-import { saveModel } from '../../artifacts/model/save-model.ts';
-import { storedJobOf } from '../../config/run-file.ts';
-import { uploadTarget } from '../../hub/upload.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { isExternalRun, whyPartial } from '../../coordinator/run/checkpoints/trained-model.ts';
+import { findModel } from '../../coordinator/run-folder/find-model.ts';
+import { checkModel } from '../../coordinator/run-folder/model-checks.ts';
+import { modelfilePath } from '../../coordinator/run-folder/modelfile-path.ts';
+import { uploadTarget } from '../../data/hub/upload.ts';
+import {
+  copyExternal,
+  type ExportFormat,
+  type ExportOptions,
+  writeModel,
+} from '../../ml/artifacts/model/export-model.ts';
+import { pushModel } from '../../ml/artifacts/model/push-model.ts';
+import { saveModel } from '../../ml/artifacts/model/save-model.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
 import { readConfigFile } from '../../ml/models/config-file.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
-import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
-import { findModel } from '../../run-folder/find-model.ts';
-import { checkModel } from '../../run-folder/model-checks.ts';
-import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';

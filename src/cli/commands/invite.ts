@@ -1,6 +1,15 @@
 import path from 'node:path';
 import { Option } from 'commander';
 import { islandNameOf, JOIN_DEFAULTS } from '../../api/join/options.ts';
+import { workerSecretOf, writeWorkerLink } from '../../coordinator/run/merge-workers/link.ts';
+import { readWorkersStatus } from '../../coordinator/run/merge-workers/status.ts';
+import { writeVerifierLink } from '../../coordinator/run/verification/trusted/wire.ts';
+import { type IssuedInvitation, issuedIn, recordInvitation } from '../../coordinator/run-folder/invitations-file.ts';
+import { openingCommand } from '../../coordinator/run-folder/resume-command.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { runKeyOf } from '../../coordinator/run-folder/run-key.ts';
+import { isReportedFinished } from '../../coordinator/run-folder/summary-file.ts';
+import { claimedInvitation, readLink } from '../../exchange/protocol/invitation.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import {
   hasSecureLinks,
@@ -9,17 +18,8 @@ import {
   lastServed,
   newInvitationId,
   readServed,
-} from '../../listener/addresses.ts';
-import { hostFolder } from '../../listener/host-address.ts';
-import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
-import { workerSecretOf, writeWorkerLink } from '../../run/merge-workers/link.ts';
-import { readWorkersStatus } from '../../run/merge-workers/status.ts';
-import { writeVerifierLink } from '../../run/verification/trusted/wire.ts';
-import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run-folder/invitations-file.ts';
-import { openingCommand } from '../../run-folder/resume-command.ts';
-import { findRun } from '../../run-folder/run-folder.ts';
-import { runKeyOf } from '../../run-folder/run-key.ts';
-import { isReportedFinished } from '../../run-folder/summary-file.ts';
+} from '../../host/listener/addresses.ts';
+import { hostFolder } from '../../host/listener/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { duration, whole } from '../common/arguments.ts';

@@ -1,7 +1,14 @@
 import { hostname } from 'node:os';
-import type { TenantAccount } from '../../api-schemas/community.ts';
-import { Connection, RequestError } from '../../client/connection.ts';
-import { acceptInvitation, forgetLogin, notLoggedIn, parseLink, savedLogin, saveLogin } from '../../client/login.ts';
+import { Connection, RequestError } from '../../api/client/connection.ts';
+import {
+  acceptInvitation,
+  forgetLogin,
+  notLoggedIn,
+  parseLink,
+  savedLogin,
+  saveLogin,
+} from '../../api/client/login.ts';
+import type { TenantAccount } from '../../api/schemas/community.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { accountLines } from '../tenant/job-text.ts';

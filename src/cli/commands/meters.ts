@@ -1,4 +1,3 @@
-import { sunPosition } from '../../energy/sun/index.ts';
 import {
   MACHINE,
   type Outcome,
@@ -7,9 +6,10 @@ import {
   readTemplate,
   type Settings,
   templateNames,
-} from '../../meters/index.ts';
-import { type Finding, sanityFindings } from '../../meters/sanity.ts';
-import { readSecretFile, withAbsoluteSecretPath } from '../../meters/setting-files.ts';
+} from '../../energy/meters/index.ts';
+import { type Finding, sanityFindings } from '../../energy/meters/sanity.ts';
+import { readSecretFile, withAbsoluteSecretPath } from '../../energy/meters/setting-files.ts';
+import { sunPosition } from '../../energy/sun/index.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, coordinates, number, whole } from '../common/arguments.ts';

@@ -1,5 +1,5 @@
 import type { Override } from '../../energy/policy/index.ts';
-import { writeOverride } from '../../provider/inputs/manual-override.ts';
+import { writeOverride } from '../../energy/provider/inputs/manual-override.ts';
 import { HelioError } from '../../util/errors.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import { nextTime } from '../../util/time-of-day.ts';

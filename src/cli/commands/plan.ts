@@ -1,7 +1,7 @@
 import { Option } from 'commander';
+import { DEVICE_NAMES } from '../../api/plan/index.ts';
 import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../api/plan.ts';
-import { DEVICE_NAMES } from '../../plan/index.ts';
-import { planLines } from '../../report/plan-text.ts';
+import { planLines } from '../../coordinator/report/plan-text.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { amount, duration, number, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';

@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { predictFiles } from '../../predict/predict-files.ts';
-import { csvLines, jsonRows, jsonSummary, type Predictions } from '../../predict/predictions.ts';
-import { findRun } from '../../run-folder/run-folder.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { predictFiles } from '../../ml/predict/predict-files.ts';
+import { csvLines, jsonRows, jsonSummary, type Predictions } from '../../ml/predict/predictions.ts';
 import { writePiecesAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';

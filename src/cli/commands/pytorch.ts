@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { detectGpus } from '../../accelerator/gpus/detect.ts';
-import { describeGpu } from '../../accelerator/gpus/gpu.ts';
-import { systemProbe } from '../../accelerator/gpus/probe.ts';
-import { type BuildChoice, chooseBuilds, describeBuild, PACKAGES } from '../../accelerator/install/builds.ts';
-import { checkPytorch } from '../../accelerator/install/check.ts';
+import { detectGpus } from '../../ml/accelerator/gpus/detect.ts';
+import { describeGpu } from '../../ml/accelerator/gpus/gpu.ts';
+import { systemProbe } from '../../ml/accelerator/gpus/probe.ts';
+import { type BuildChoice, chooseBuilds, describeBuild, PACKAGES } from '../../ml/accelerator/install/builds.ts';
+import { checkPytorch } from '../../ml/accelerator/install/check.ts';
 import {
   findManaged,
   findPytorch,
@@ -12,14 +12,14 @@ import {
   recordedPytorch,
   serves,
   wheelPython,
-} from '../../accelerator/install/environment.ts';
-import { isCurrent, isUpgradable, removePytorch } from '../../accelerator/install/install.ts';
+} from '../../ml/accelerator/install/environment.ts';
+import { isCurrent, isUpgradable, removePytorch } from '../../ml/accelerator/install/install.ts';
 import {
   addKernelsWithConsent,
   downloadSize,
   installWithConsent,
   upgradeWithConsent,
-} from '../../accelerator/install/obtain.ts';
+} from '../../ml/accelerator/install/obtain.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { withJson } from '../common/arguments.ts';

@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { storedJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../coordinator/report/receipts-file.ts';
+import { storedVerificationOf } from '../../coordinator/run/market/verification-summary.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { isGenuine } from '../../exchange/protocol/receipts.ts';
+import { unitOf } from '../../exchange/protocol/run-file/job.ts';
 import { describeIslandVerification } from '../../market/core/model/verification.ts';
-import { isGenuine } from '../../protocol/receipts.ts';
-import { unitOf } from '../../protocol/run-file/job.ts';
-import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipts-file.ts';
-import { storedVerificationOf } from '../../run/market/verification-summary.ts';
-import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,8 +1,8 @@
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
-import { gridPlanSchema } from '../../protocol/forecast.ts';
-import { explainedStatusSchema } from '../../protocol/status.ts';
-import { type OpenHome, openHomeOf } from '../../provider/home.ts';
+import { type OpenHome, openHomeOf } from '../../energy/provider/home.ts';
+import { gridPlanSchema } from '../../exchange/protocol/forecast.ts';
+import { explainedStatusSchema } from '../../exchange/protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { withJson } from '../common/arguments.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';

@@ -1,8 +1,13 @@
-import { findRun } from '../../run-folder/run-folder.ts';
-import { runPublicKeyOf } from '../../run-folder/run-key.ts';
-import { isHosted, lockFolder } from '../../run-folder/run-lock.ts';
-import { findSecrets, missingSecrets, secretsInFolder, separateSecrets } from '../../run-folder/run-secrets.ts';
-import { separateStoreCredentials } from '../../run-folder/stores.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { runPublicKeyOf } from '../../coordinator/run-folder/run-key.ts';
+import { isHosted, lockFolder } from '../../coordinator/run-folder/run-lock.ts';
+import {
+  findSecrets,
+  missingSecrets,
+  secretsInFolder,
+  separateSecrets,
+} from '../../coordinator/run-folder/run-secrets.ts';
+import { separateStoreCredentials } from '../../coordinator/run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, print, printJson, tell } from '../common/context.ts';
 

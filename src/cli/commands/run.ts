@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { type Command, Option } from 'commander';
 import { stringify } from 'yaml';
-import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
-import { progressIn, progressText } from '../../api-schemas/progress.ts';
-import type { RunLine } from '../../api-schemas/runs.ts';
-import { type Login, notLoggedIn } from '../../client/login.ts';
-import { defaultNameOf } from '../../config/run-file.ts';
-import { readSource } from '../../config/source-file.ts';
+import { type Login, notLoggedIn } from '../../api/client/login.ts';
+import { DOWNLOAD_FORMATS } from '../../api/schemas/inference.ts';
+import { progressIn, progressText } from '../../api/schemas/progress.ts';
+import type { RunLine } from '../../api/schemas/runs.ts';
+import { defaultNameOf } from '../../coordinator/config/run-file.ts';
+import { readSource } from '../../coordinator/config/source-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { lossFigure } from '../../util/format.ts';
 import { shellWord } from '../../util/platform/shell.ts';

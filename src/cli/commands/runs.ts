@@ -1,9 +1,9 @@
 import path from 'node:path';
-import { summaryProgressOf } from '../../api-schemas/progress.ts';
-import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
-import type { Summary } from '../../report/summary.ts';
-import { simulationOf } from '../../run-folder/folder-simulation.ts';
-import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
+import { summaryProgressOf } from '../../api/schemas/progress.ts';
+import type { Summary } from '../../coordinator/report/summary.ts';
+import { simulationOf } from '../../coordinator/run-folder/folder-simulation.ts';
+import { latestRun, listRuns } from '../../coordinator/run-folder/run-folder.ts';
+import type { ExportOptions as ArchiveOptions } from '../../ml/artifacts/archive/run-archive.ts';
 import { bytes, duration, lossFigure } from '../../util/format.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';

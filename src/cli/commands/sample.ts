@@ -2,19 +2,19 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { type Command, Option } from 'commander';
-import { storedJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { openLanguageModel } from '../../coordinator/run/checkpoints/trained-model.ts';
+import { findModel } from '../../coordinator/run-folder/find-model.ts';
+import { checkModel } from '../../coordinator/run-folder/model-checks.ts';
+import { readSummary } from '../../coordinator/run-folder/summary-file.ts';
+import { quantizationFor } from '../../host/inference/quantization.ts';
 import {
   type DeviceOption,
   INFERENCE_DEVICES,
   openInference,
   withFullContext,
-} from '../../engine-choice/open-inference.ts';
-import { quantizationFor } from '../../host/inference/quantization.ts';
+} from '../../ml/engine-choice/open-inference.ts';
 import { generateText, promptIds } from '../../ml/inference/generate.ts';
-import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
-import { findModel } from '../../run-folder/find-model.ts';
-import { checkModel } from '../../run-folder/model-checks.ts';
-import { readSummary } from '../../run-folder/summary-file.ts';
 import { modelText, plain, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';

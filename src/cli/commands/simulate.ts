@@ -1,10 +1,10 @@
+import { SIMULATED_WORLD } from '../../api/schemas/simulation-label.ts';
+import type { SimulationProgress } from '../../api/simulate/simulation.ts';
+import type { CurvePoint, SimulationObserver } from '../../api/simulate/world/description.ts';
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
-import { SIMULATED_WORLD } from '../../api-schemas/simulation-label.ts';
-import { describeRecord } from '../../report/describe-record.ts';
-import type { LiveRecord } from '../../report/records.ts';
-import { worldLines } from '../../report/simulation-text.ts';
-import type { SimulationProgress } from '../../simulate/simulation.ts';
-import type { CurvePoint, SimulationObserver } from '../../simulate/world/description.ts';
+import { describeRecord } from '../../coordinator/report/describe-record.ts';
+import type { LiveRecord } from '../../coordinator/report/records.ts';
+import { worldLines } from '../../coordinator/report/simulation-text.ts';
 import { bytes, count, duration, integer, percent, roughly } from '../../util/format.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';

@@ -1,12 +1,12 @@
 import { existsSync, globSync } from 'node:fs';
 import path from 'node:path';
+import { capText, spendingLines } from '../../coordinator/report/budget-text.ts';
+import type { DataSet } from '../../exchange/privacy/ledger/data-sets.ts';
+import { DEFAULT_DELTA } from '../../exchange/privacy/ledger/entries.ts';
+import { type Spending, spendingOf } from '../../exchange/privacy/ledger/spending.ts';
 import { earlierEpsilonIn } from '../../island/node/federation/ledger-access.ts';
 import { identifyData } from '../../island/node/ledger/identify-data.ts';
 import { LedgerStore, ledgerFolders } from '../../island/node/ledger/ledger-store.ts';
-import type { DataSet } from '../../privacy/ledger/data-sets.ts';
-import { DEFAULT_DELTA } from '../../privacy/ledger/entries.ts';
-import { type Spending, spendingOf } from '../../privacy/ledger/spending.ts';
-import { capText, spendingLines } from '../../report/budget-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';

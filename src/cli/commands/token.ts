@@ -1,5 +1,5 @@
 import { Option } from 'commander';
-import { ROLES, type Role } from '../../api-schemas/access.ts';
+import { ROLES, type Role } from '../../api/schemas/access.ts';
 import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,5 +1,7 @@
 import path from 'node:path';
 import { Option } from 'commander';
+import type { LocalRun } from '../../api/launch/local/local-run.ts';
+import { progressOf } from '../../api/schemas/progress.ts';
 import {
   checkLocalTraining,
   engineArgumentsFor,
@@ -10,13 +12,11 @@ import {
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
-import { progressOf } from '../../api-schemas/progress.ts';
-import { loadRun, type RunFileSource } from '../../config/run-file.ts';
-import { withoutRepeats } from '../../engine-choice/select-engine.ts';
-import type { LocalRun } from '../../launch/local/local-run.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { RecordPreview } from '../../run/views/record-preview.ts';
-import { readStoredSummary } from '../../run-folder/summary-file.ts';
+import { loadRun, type RunFileSource } from '../../coordinator/config/run-file.ts';
+import type { RecordPreview } from '../../coordinator/run/views/record-preview.ts';
+import { readStoredSummary } from '../../coordinator/run-folder/summary-file.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { withoutRepeats } from '../../ml/engine-choice/select-engine.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration, integer } from '../../util/format.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
@@ -69,9 +69,9 @@ import { commandHash, isInterrupted, offerToResume, resumeSame, storeCommandHash
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
-const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
-const { requireOutputDir } = lazyModule(() => import('../../artifacts/model/export-folder.ts'));
-const { saveModel } = lazyModule(() => import('../../artifacts/model/save-model.ts'));
+const { planRun } = lazyModule(() => import('../../api/launch/estimate/dry-run.ts'));
+const { requireOutputDir } = lazyModule(() => import('../../ml/artifacts/model/export-folder.ts'));
+const { saveModel } = lazyModule(() => import('../../ml/artifacts/model/save-model.ts'));
 
 export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
   readonly name?: string;

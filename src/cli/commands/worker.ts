@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import path from 'node:path';
-import { readWorkerLink } from '../../run/merge-workers/link.ts';
-import { runMergeWorker } from '../../run/merge-workers/worker.ts';
+import { readWorkerLink } from '../../coordinator/run/merge-workers/link.ts';
+import { runMergeWorker } from '../../coordinator/run/merge-workers/worker.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { seconds } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';

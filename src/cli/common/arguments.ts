@@ -1,8 +1,8 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { PUBLIC_ADDRESS, WEB_ORIGIN } from '../../api/address-patterns.ts';
-import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../../engine-choice/options.ts';
-import { PREFERENCES } from '../../protocol/run-file/market.ts';
-import { MAX_STREAMS } from '../../protocol/streams.ts';
+import { PREFERENCES } from '../../exchange/protocol/run-file/market.ts';
+import { MAX_STREAMS } from '../../exchange/protocol/streams.ts';
+import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../../ml/engine-choice/options.ts';
 import { parseAmount } from '../../util/format.ts';
 
 /** Argument parsers and shared options. Commander prefixes a parser's error with the option and its value. */

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import type { Command, Option } from 'commander';
 import { parse } from 'yaml';
-import { decodeYaml } from '../../formats/yaml-text.ts';
-import { booleanOf } from '../../formats/yaml-values.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { decodeYaml } from '../../util/formats/yaml-text.ts';
+import { booleanOf } from '../../util/formats/yaml-values.ts';
 
 /**
  * Fills in the options that the command line omits: first from the environment (`HELIOTROPE_PORT` for `--port`), then

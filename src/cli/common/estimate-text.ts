@@ -1,8 +1,8 @@
-import { usageText } from '../../api-schemas/source-text.ts';
-import type { Plan } from '../../launch/estimate/dry-run.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import { assignsWork } from '../../protocol/run-file/job.ts';
-import { readingLines } from '../../report/column-text.ts';
+import type { Plan } from '../../api/launch/estimate/dry-run.ts';
+import { usageText } from '../../api/schemas/source-text.ts';
+import { readingLines } from '../../coordinator/report/column-text.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
+import { assignsWork } from '../../exchange/protocol/run-file/job.ts';
 import { bytes, count, gramsCO2e, integer, percent, watthours } from '../../util/format.ts';
 import { wrapped } from '../../util/terminal-width.ts';
 

@@ -1,4 +1,4 @@
-import type { Summary } from '../../report/summary.ts';
+import type { Summary } from '../../coordinator/report/summary.ts';
 import { runArgument } from '../../util/run-argument.ts';
 import { tell } from './context.ts';
 

@@ -1,7 +1,7 @@
 /** Translates the settings of transformers, TRL and PEFT by the table that the Python functions use too. */
 import { existsSync } from 'node:fs';
-import type { Override } from '../../config/overrides.ts';
-import { DATA_FILE } from '../../config/run-file.ts';
+import type { Override } from '../../coordinator/config/overrides.ts';
+import { DATA_FILE } from '../../coordinator/config/run-file.ts';
 import {
   CUSTOMARY_SETTINGS,
   FOREIGN_SETTINGS,
@@ -9,7 +9,7 @@ import {
   REFUSED_SETTINGS,
   UNUSED_PATTERN,
   UNUSED_SETTINGS,
-} from '../../config/training-arguments.ts';
+} from '../../coordinator/config/training-arguments.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export interface GivenSetting {

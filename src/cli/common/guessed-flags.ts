@@ -1,6 +1,6 @@
 /** Lets a command take the flags and YAML files of transformers and TRL, in the syntax of `HfArgumentParser`. */
 import type { Command } from 'commander';
-import { parseValue } from '../../config/overrides.ts';
+import { parseValue } from '../../coordinator/config/overrides.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { readMapping } from './config.ts';
 import { tell } from './context.ts';

@@ -1,7 +1,7 @@
-import { storedJobOf } from '../../config/run-file.ts';
-import { shortSummary } from '../../report/short-summary.ts';
-import type { Summary } from '../../report/summary.ts';
-import { reportLines } from '../../report/summary-text.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { shortSummary } from '../../coordinator/report/short-summary.ts';
+import type { Summary } from '../../coordinator/report/summary.ts';
+import { reportLines } from '../../coordinator/report/summary-text.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { colorful, print, reportsToParent, tell } from './context.ts';
 

@@ -1,4 +1,4 @@
-import type { RecordPreview } from '../../run/views/record-preview.ts';
+import type { RecordPreview } from '../../coordinator/run/views/record-preview.ts';
 import { count, integer } from '../../util/format.ts';
 
 const WIDTH = 88;

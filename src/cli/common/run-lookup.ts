@@ -2,8 +2,8 @@
 import { existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
-import { hubModelOf } from '../../hub/names.ts';
-import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
+import { holdsRunOrModel } from '../../coordinator/run-folder/folder-contents.ts';
+import { hubModelOf } from '../../data/hub/names.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { tell } from './context.ts';

@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { Summary } from '../../report/summary.ts';
-import { isHosted } from '../../run-folder/run-lock.ts';
-import { readStoredSummary } from '../../run-folder/summary-file.ts';
+import type { Summary } from '../../coordinator/report/summary.ts';
+import { isHosted } from '../../coordinator/run-folder/run-lock.ts';
+import { readStoredSummary } from '../../coordinator/run-folder/summary-file.ts';
 import { ifDamaged } from '../../util/json-file.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { tell } from './context.ts';

@@ -1,9 +1,9 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { loadOrCreateIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../coordinator/config/identity-file.ts';
+import { readLink } from '../../exchange/protocol/invitation.ts';
 import type { readTerms } from '../../island/node/federation/read-terms.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
-import { readLink } from '../../protocol/invitation.ts';
 import { VERSION } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,9 +1,9 @@
+import type { ReceiptOfFile } from '../../coordinator/report/receipts-file.ts';
+import { runPublicKeyOf } from '../../coordinator/run-folder/run-key.ts';
+import { openStoresToRead } from '../../coordinator/run-folder/stores.ts';
+import { isReportedFinished } from '../../coordinator/run-folder/summary-file.ts';
 import { MAX_RECEIPTS, type SignedReceipt } from '../../coordinator/store/receipts.ts';
-import { lastServed } from '../../listener/addresses.ts';
-import type { ReceiptOfFile } from '../../report/receipts-file.ts';
-import { runPublicKeyOf } from '../../run-folder/run-key.ts';
-import { openStoresToRead } from '../../run-folder/stores.ts';
-import { isReportedFinished } from '../../run-folder/summary-file.ts';
+import { lastServed } from '../../host/listener/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { askCoordinator } from './host-client.ts';
 

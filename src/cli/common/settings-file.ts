@@ -1,8 +1,8 @@
 /** The hidden option `--settings`, with which the Python package passes the run-file keys of its caller. */
 import { readFileSync } from 'node:fs';
 import { Option } from 'commander';
-import { isMapping } from '../../config/defaults/table-defaults.ts';
-import type { Override } from '../../config/overrides.ts';
+import { isMapping } from '../../coordinator/config/defaults/table-defaults.ts';
+import type { Override } from '../../coordinator/config/overrides.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 

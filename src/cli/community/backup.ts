@@ -1,7 +1,7 @@
 /** `community backup` and `community restore`. */
 import path from 'node:path';
 import type { Command } from 'commander';
-import type { TakenSnapshot } from '../../api-schemas/operations.ts';
+import type { TakenSnapshot } from '../../api/schemas/operations.ts';
 import { type Manifest, totalBytesOf } from '../../host/backup/backup-folder.ts';
 import { backUpCluster, type ClusterStores, restoreCluster } from '../../host/backup/cluster.ts';
 import { ALL_REVOKED, type RestoredAccess } from '../../host/backup/restored-access.ts';

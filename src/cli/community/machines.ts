@@ -1,6 +1,6 @@
 import { Argument, type Command } from 'commander';
-import { machineStateText, PROVIDERS_TEXT } from '../../api-schemas/machine-text.ts';
-import type { InvitedMachine, MachineChange, MachineList, MachineView } from '../../api-schemas/machines.ts';
+import { machineStateText, PROVIDERS_TEXT } from '../../api/schemas/machine-text.ts';
+import type { InvitedMachine, MachineChange, MachineList, MachineView } from '../../api/schemas/machines.ts';
 import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

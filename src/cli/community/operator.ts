@@ -1,8 +1,8 @@
 /** The `community` commands that match the operator's Overview, Queue, Storage and Sign-in pages. */
 import { text } from 'node:stream/consumers';
 import type { Command } from 'commander';
-import type { Attention, QueueEntry } from '../../api-schemas/administration.ts';
-import type { DiskReport } from '../../api-schemas/operations.ts';
+import type { Attention, QueueEntry } from '../../api/schemas/administration.ts';
+import type { DiskReport } from '../../api/schemas/operations.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,19 +1,19 @@
 /** The `community` commands for tenants' accounts. */
 import { readFileSync, statSync } from 'node:fs';
 import { type Command, InvalidArgumentError } from 'commander';
-import type { ClassListImport, CreditEntry, ImportedRow, PersonalLink } from '../../api-schemas/administration.ts';
-import type { Invited, TenantAccount, TenantChange } from '../../api-schemas/community.ts';
+import type { ClassListImport, CreditEntry, ImportedRow, PersonalLink } from '../../api/schemas/administration.ts';
+import type { Invited, TenantAccount, TenantChange } from '../../api/schemas/community.ts';
 import {
   ACTION_LABELS,
   CREDIT_LABELS,
   importSummary,
   invitationsCsv,
   MAX_CLASS_LIST_BYTES,
-} from '../../api-schemas/people-text.ts';
-import { foldName } from '../../formats/cells.ts';
+} from '../../api/schemas/people-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count, integer } from '../../util/format.ts';
+import { foldName } from '../../util/formats/cells.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { credits, whole } from '../common/arguments.ts';
 import { confirmation } from '../common/confirm.ts';

@@ -1,10 +1,6 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { metersOf, type Site } from '../../energy/site/site-schema.ts';
-import { Evcc } from '../../energy/sources/evcc.ts';
-import { GridOperator } from '../../energy/sources/grid-operator.ts';
-import type { SourceDeps } from '../../energy/sources/index.ts';
 import {
   MACHINE,
   NEEDED_QUANTITIES,
@@ -12,8 +8,12 @@ import {
   openNamedMeter,
   raplFinding,
   type Settings,
-} from '../../meters/index.ts';
-import { readSiteFile } from '../../provider/site-file.ts';
+} from '../../energy/meters/index.ts';
+import { readSiteFile } from '../../energy/provider/site-file.ts';
+import { metersOf, type Site } from '../../energy/site/site-schema.ts';
+import { Evcc } from '../../energy/sources/evcc.ts';
+import { GridOperator } from '../../energy/sources/grid-operator.ts';
+import type { SourceDeps } from '../../energy/sources/index.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { Finding } from './finding.ts';

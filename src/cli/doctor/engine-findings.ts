@@ -2,11 +2,11 @@ import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { describeGpu } from '../../accelerator/gpus/gpu.ts';
-import { MIN_PYTHON } from '../../accelerator/install/builds.ts';
-import { oldPythonProblem } from '../../accelerator/install/environment.ts';
-import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
-import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
+import { describeGpu } from '../../ml/accelerator/gpus/gpu.ts';
+import { MIN_PYTHON } from '../../ml/accelerator/install/builds.ts';
+import { oldPythonProblem } from '../../ml/accelerator/install/environment.ts';
+import { MACHINE, selectEngine } from '../../ml/engine-choice/select-engine.ts';
+import { describeSelection, type Selection } from '../../ml/engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
 
 const FIX =

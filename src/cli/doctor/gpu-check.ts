@@ -4,8 +4,8 @@
  */
 import { rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { resolveRunFile } from '../../config/run-file.ts';
-import { compareSteps } from '../../engine-choice/compare-steps.ts';
+import { resolveRunFile } from '../../coordinator/config/run-file.ts';
+import { compareSteps } from '../../ml/engine-choice/compare-steps.ts';
 import { EngineChannel } from '../../ml/pytorch/engine-channel.ts';
 import type { PyTorchChoice } from '../../ml/pytorch/engine-choice.ts';
 import { StepInterrupted } from '../../ml/training/step-interrupted.ts';

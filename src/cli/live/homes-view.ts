@@ -1,9 +1,9 @@
 import pc from 'picocolors';
+import type { HomesFile, SimulatedSite } from '../../api/simulate/homes/homes-file.ts';
+import { type SiteClock, siteMs } from '../../api/simulate/homes/site-clock.ts';
+import { type HomeNow, readHomeNow } from '../../coordinator/run-folder/stored-homes.ts';
 import { clockTime } from '../../energy/policy/index.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
-import { type HomeNow, readHomeNow } from '../../run-folder/stored-homes.ts';
-import type { HomesFile, SimulatedSite } from '../../simulate/homes/homes-file.ts';
-import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
 /** The simulated homes in the progress display: a day and night strip, and each home's state with its reason. */

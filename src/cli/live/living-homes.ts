@@ -1,5 +1,5 @@
-import { runInHomes } from '../../launch/simulated/run-in-homes.ts';
-import type { Summary } from '../../report/summary.ts';
+import { runInHomes } from '../../api/launch/simulated/run-in-homes.ts';
+import type { Summary } from '../../coordinator/report/summary.ts';
 import { type CommandContext, colorful, tell } from '../common/context.ts';
 import { HomesView } from './homes-view.ts';
 

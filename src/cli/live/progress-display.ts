@@ -1,9 +1,12 @@
 import pc from 'picocolors';
-import { MergedSteps, progressFraction, progressOf, progressText } from '../../api-schemas/progress.ts';
-import type { Progress } from '../../api-schemas/work.ts';
+import { MergedSteps, progressFraction, progressOf, progressText } from '../../api/schemas/progress.ts';
+import type { Progress } from '../../api/schemas/work.ts';
 import { NOT_FINITE_LOSS } from '../../coordinator/api/run-totals.ts';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
 import { isOver, type Phase } from '../../coordinator/core/state.ts';
+import { describeRecord, hasScheduleAdvice } from '../../coordinator/report/describe-record.ts';
+import type { LiveRecord, ServeLine } from '../../coordinator/report/records.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
 import {
   emptyView,
   fold,
@@ -13,9 +16,6 @@ import {
   unmergedOf,
   type View,
 } from '../../host/live/progress.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import { describeRecord, hasScheduleAdvice } from '../../report/describe-record.ts';
-import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { byName, bytes, count, duration, integer, lossFigure, percent, roughly } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';

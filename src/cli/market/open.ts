@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import { z } from 'zod';
-import { loadOrCreateIdentity } from '../../config/identity-file.ts';
-import { localAddressOf, readHostAddress } from '../../listener/host-address.ts';
+import { loadOrCreateIdentity } from '../../coordinator/config/identity-file.ts';
+import { localAddressOf, readHostAddress } from '../../host/listener/host-address.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';

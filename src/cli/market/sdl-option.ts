@@ -1,8 +1,8 @@
-import { readSource } from '../../config/source-file.ts';
-import { parseYaml } from '../../formats/yaml-document.ts';
+import { readSource } from '../../coordinator/config/source-file.ts';
 import type { Conditions } from '../../market/agents/tenant/requirements.ts';
 import { groupsOf, sdlSchema } from '../../market/core/sdl.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseYaml } from '../../util/formats/yaml-document.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { tell } from '../common/context.ts';
 

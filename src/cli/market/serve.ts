@@ -1,6 +1,6 @@
 import { hostOptions, listenAddress, type ServeOptions } from '../../api/host-options.ts';
 import { RunHost } from '../../host/host.ts';
-import { readHostAddress, writeHostAddress } from '../../listener/host-address.ts';
+import { readHostAddress, writeHostAddress } from '../../host/listener/host-address.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { MARKET_PORT } from '../common/choices.ts';
 import { type CommandContext, print, stopSignalFor, tell, untilAborted } from '../common/context.ts';

@@ -1,9 +1,9 @@
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { describeBid, describeLowBudget, isPaidByWork, minBudgetMicro } from '../../market/agents/bid-text.ts';
 import { describeLeaseChecks } from '../../market/agents/lease-text.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { OrderView, ParticipantView } from '../../market/server/schema.ts';
-import type { ExplainedStatus } from '../../protocol/status.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';

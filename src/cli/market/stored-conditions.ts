@@ -1,8 +1,8 @@
 /** `order.json`: the requirements that a run on the market was given as options. They also apply after a resume. */
 import path from 'node:path';
 import { z } from 'zod';
+import { PREFERENCES } from '../../exchange/protocol/run-file/market.ts';
 import type { Conditions } from '../../market/agents/tenant/requirements.ts';
-import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { readRecord, withFields } from '../../util/json-file.ts';
 

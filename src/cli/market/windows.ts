@@ -1,6 +1,6 @@
+import { invitationTo } from '../../coordinator/run/market/invitations.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import { NEWCOMER_RELIABILITY } from '../../market/core/verification-rate.ts';
-import { invitationTo } from '../../run/market/invitations.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { nextTime } from '../../util/time-of-day.ts';

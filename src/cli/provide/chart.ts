@@ -1,6 +1,6 @@
 import pc from 'picocolors';
 import { clockTime } from '../../energy/policy/index.ts';
-import type { Slot } from '../../provider/setup/simulate-site.ts';
+import type { Slot } from '../../energy/provider/setup/simulate-site.ts';
 
 const LEVELS = ' ▁▂▃▄▅▆▇█';
 const ROWS = 4;

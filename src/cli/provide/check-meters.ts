@@ -1,7 +1,5 @@
 /** Reads a home's meters during `provide`, while the owner is there to correct them. */
 
-import { metersOf, type Site } from '../../energy/site/site-schema.ts';
-import { sunPosition } from '../../energy/sun/index.ts';
 import {
   type Meter,
   MeterSet,
@@ -11,10 +9,12 @@ import {
   QUANTITIES,
   type Quantity,
   type Settings,
-} from '../../meters/index.ts';
-import { sanityFindings } from '../../meters/sanity.ts';
-import { type MeterEntry, readSecretFile } from '../../meters/setting-files.ts';
-import { HomeAssistantClient, type HomeLocation } from '../../meters/transport/home-assistant-client.ts';
+} from '../../energy/meters/index.ts';
+import { sanityFindings } from '../../energy/meters/sanity.ts';
+import { type MeterEntry, readSecretFile } from '../../energy/meters/setting-files.ts';
+import { HomeAssistantClient, type HomeLocation } from '../../energy/meters/transport/home-assistant-client.ts';
+import { metersOf, type Site } from '../../energy/site/site-schema.ts';
+import { sunPosition } from '../../energy/sun/index.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { tell } from '../common/context.ts';

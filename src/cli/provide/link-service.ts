@@ -4,8 +4,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { asHelioError } from '../../api/known-error.ts';
-import { FINAL_STATUSES } from '../../provider/service/definition.ts';
-import { OWNER_FAULTS, RETRY_MINUTES } from '../../provider/service/retry.ts';
+import { FINAL_STATUSES } from '../../energy/provider/service/definition.ts';
+import { OWNER_FAULTS, RETRY_MINUTES } from '../../energy/provider/service/retry.ts';
 
 /** The exit status for an unreachable host, after which the service is restarted. */
 const RESTART_STATUS = 3;

@@ -1,4 +1,4 @@
-import { findTown } from '../../provider/setup/towns.ts';
+import { findTown } from '../../energy/provider/setup/towns.ts';
 import { HelioError } from '../../util/errors.ts';
 import { parseDegrees } from './quantities.ts';
 

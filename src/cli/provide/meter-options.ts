@@ -1,6 +1,6 @@
 /** Turns `--home-assistant`, `--token-file` and `--meter` into entries of `meters` in site.yaml. */
 import path from 'node:path';
-import { type MeterEntry, readSecretFile, withAbsolutePaths } from '../../meters/setting-files.ts';
+import { type MeterEntry, readSecretFile, withAbsolutePaths } from '../../energy/meters/setting-files.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export interface MeterOptions {

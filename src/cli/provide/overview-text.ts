@@ -1,11 +1,12 @@
 /** The provider's page as text, for `heliotrope status`. */
+
+import { emissionsText } from '../../coordinator/report/energy-text.ts';
 import { watts } from '../../energy/policy/rules.ts';
+import { ESTIMATE_NOTE, gridShareText, isEstimate, qualified } from '../../energy/provider/overview/grid-share.ts';
+import type { PowerFlow } from '../../energy/provider/overview/live.ts';
+import { type PeriodTotals, totalWhOf } from '../../energy/provider/overview/totals.ts';
+import type { HomeOverview } from '../../energy/provider-page/types.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { ESTIMATE_NOTE, gridShareText, isEstimate, qualified } from '../../provider/overview/grid-share.ts';
-import type { PowerFlow } from '../../provider/overview/live.ts';
-import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
-import type { HomeOverview } from '../../provider-page/types.ts';
-import { emissionsText } from '../../report/energy-text.ts';
 import { count, duration, watthours } from '../../util/format.ts';
 
 /** An older copy of the market account may lack a job that has just ended. */

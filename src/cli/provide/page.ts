@@ -3,12 +3,12 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
-import { type EngineOptions, engineArguments } from '../../engine-choice/options.ts';
-import { SUPERVISOR_FILES } from '../../provider/service/definition.ts';
-import { readOwnerChoices } from '../../provider-page/owner-choices.ts';
-import { readPageAddress } from '../../provider-page/page-address.ts';
-import { LINK_MINUTES, phoneLinkOf, servePage, signInLink } from '../../provider-page/serve-page.ts';
-import { pagesFolder } from '../../run/views/pages-folder.ts';
+import { pagesFolder } from '../../coordinator/run/views/pages-folder.ts';
+import { SUPERVISOR_FILES } from '../../energy/provider/service/definition.ts';
+import { readOwnerChoices } from '../../energy/provider-page/owner-choices.ts';
+import { readPageAddress } from '../../energy/provider-page/page-address.ts';
+import { LINK_MINUTES, phoneLinkOf, servePage, signInLink } from '../../energy/provider-page/serve-page.ts';
+import { type EngineOptions, engineArguments } from '../../ml/engine-choice/options.ts';
 import { HelioError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { backgroundIn } from '../archive/installed-copy.ts';

@@ -1,8 +1,6 @@
 /** The preview that `provide` shows: a simulation of the last 24 hours, today and tomorrow. */
 import { watts } from '../../energy/policy/rules.ts';
-import { minTrainPowerW } from '../../energy/site/site-file.ts';
-import type { Site } from '../../energy/site/site-schema.ts';
-import { ESTIMATE_NOTE, isEstimate, type Share, shareText } from '../../provider/overview/grid-share.ts';
+import { ESTIMATE_NOTE, isEstimate, type Share, shareText } from '../../energy/provider/overview/grid-share.ts';
 import {
   expectedGridShare,
   isMeteredOnly,
@@ -10,8 +8,15 @@ import {
   startOfDay,
   usesSun,
   whyNot,
-} from '../../provider/setup/day-forecast.ts';
-import { assumedCloudFactor, hasMeter, type SiteSimulation, simulateSite } from '../../provider/setup/simulate-site.ts';
+} from '../../energy/provider/setup/day-forecast.ts';
+import {
+  assumedCloudFactor,
+  hasMeter,
+  type SiteSimulation,
+  simulateSite,
+} from '../../energy/provider/setup/simulate-site.ts';
+import { minTrainPowerW } from '../../energy/site/site-file.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
 import { count, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';

@@ -1,7 +1,7 @@
 import { GRID_REGIONS, type GridRegion, REGION_NAMES, regionAt } from '../../energy/grid/regions.ts';
 import { MODES, type Mode } from '../../energy/policy/index.ts';
-import { type Answers, DEFAULT_RESERVE_PERCENT } from '../../provider/setup/site-text.ts';
-import { systemTimeZone, timeZoneLocation } from '../../provider/setup/time-zones.ts';
+import { type Answers, DEFAULT_RESERVE_PERCENT } from '../../energy/provider/setup/site-text.ts';
+import { systemTimeZone, timeZoneLocation } from '../../energy/provider/setup/time-zones.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type HomeLocationAnswer, parsePlace } from './location.ts';
 import {

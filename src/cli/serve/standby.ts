@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { SharedStores } from '../../api/host-options.ts';
-import { loadRun, type RunFileSource } from '../../config/run-file.ts';
+import { loadRun, type RunFileSource } from '../../coordinator/config/run-file.ts';
+import type { RunOrigin } from '../../coordinator/run/lifecycle/open-run.ts';
+import { findRun } from '../../coordinator/run-folder/run-folder.ts';
+import { isHosted } from '../../coordinator/run-folder/run-lock.ts';
 import { Cluster } from '../../host/failover/cluster.ts';
 import { standByRun } from '../../host/failover/standby.ts';
-import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
-import { findRun } from '../../run-folder/run-folder.ts';
-import { isHosted } from '../../run-folder/run-lock.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 
 const POLL_MS = 500;

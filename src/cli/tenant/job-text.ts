@@ -1,22 +1,22 @@
 /** The output of the tenant's commands. Times are local. */
 
-import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
-import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
-import type { JobMachines } from '../../api-schemas/machines.ts';
-import { jobProgressOf, jobStepsOf, progressText, stepScaleOf } from '../../api-schemas/progress.ts';
+import type { Upload } from '../../api/client/types.ts';
+import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api/schemas/community.ts';
+import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api/schemas/machine-text.ts';
+import type { JobMachines } from '../../api/schemas/machines.ts';
+import { jobProgressOf, jobStepsOf, progressText, stepScaleOf } from '../../api/schemas/progress.ts';
 import {
   againstOneMachine,
   quotedWorkText,
   roundedCostRange,
   verificationText,
   waitingText,
-} from '../../api-schemas/quote-text.ts';
-import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
-import type { Upload } from '../../client/types.ts';
+} from '../../api/schemas/quote-text.ts';
+import { coverageText, savedText, workText } from '../../api/schemas/work-text.ts';
+import { emissionsText } from '../../coordinator/report/energy-text.ts';
+import { workByMachine } from '../../coordinator/report/machine-work.ts';
 import { type Emissions, shownEmissions } from '../../energy/accounting/emissions.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { emissionsText } from '../../report/energy-text.ts';
-import { workByMachine } from '../../report/machine-work.ts';
 import { abbreviatedList, bytes, count, gramsCO2e, integer, lossFigure, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 

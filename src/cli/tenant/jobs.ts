@@ -3,17 +3,17 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type HostedJob, jobRequestSchema, MAX_DEADLINE_S, type TenantAccount } from '../../api-schemas/community.ts';
-import type { DownloadFormat } from '../../api-schemas/inference.ts';
-import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
-import type { Sweep } from '../../api-schemas/sweeps.ts';
-import { openClient } from '../../client/client.ts';
-import { Connection } from '../../client/connection.ts';
-import type { Login } from '../../client/login.ts';
-import { downloadModel, type RunBundle, uploadFiles } from '../../client/transfers.ts';
-import type { Client, TransferOptions } from '../../client/types.ts';
+import { openClient } from '../../api/client/client.ts';
+import { Connection } from '../../api/client/connection.ts';
+import type { Login } from '../../api/client/login.ts';
+import { downloadModel, type RunBundle, uploadFiles } from '../../api/client/transfers.ts';
+import type { Client, TransferOptions } from '../../api/client/types.ts';
+import { type HostedJob, jobRequestSchema, MAX_DEADLINE_S, type TenantAccount } from '../../api/schemas/community.ts';
+import type { DownloadFormat } from '../../api/schemas/inference.ts';
+import { jobProgressOf, progressText } from '../../api/schemas/progress.ts';
+import type { Sweep } from '../../api/schemas/sweeps.ts';
+import { EARLIER_MODEL } from '../../exchange/protocol/result.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
-import { EARLIER_MODEL } from '../../protocol/result.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
@@ -43,7 +43,7 @@ const PROGRESS_INTERVAL_MS = 5_000;
 const LISTED_FILES = 5;
 
 const bundleOf = async (file: string, document: object | undefined): Promise<RunBundle> =>
-  (await import('../../client/run-bundle.ts')).bundleRun(file, document);
+  (await import('../../api/client/run-bundle.ts')).bundleRun(file, document);
 const deadlineOf = ({ deadline }: JobOptions): Date | undefined =>
   deadline === undefined ? undefined : new Date(Date.now() + deadline * 1000);
 /** `run` is the key under which the other hosts' commands print a name. */

@@ -1,8 +1,8 @@
 /** The output of the tenant's commands about sweeps. */
 
-import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
-import type { Sweep, SweepTrial } from '../../api-schemas/sweeps.ts';
-import { totalEpsilonText } from '../../api-schemas/sweeps.ts';
+import { jobProgressOf, progressText } from '../../api/schemas/progress.ts';
+import type { Sweep, SweepTrial } from '../../api/schemas/sweeps.ts';
+import { totalEpsilonText } from '../../api/schemas/sweeps.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { lossFigure } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';

@@ -1,4 +1,4 @@
-import { type Login, parseLink, savedLogin } from '../../client/login.ts';
+import { type Login, parseLink, savedLogin } from '../../api/client/login.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { CommandContext } from '../common/context.ts';
 

@@ -1,7 +1,7 @@
-import { malformed } from '../../outer/codecs/codec.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { type Exchanging, upCodecsOf } from '../../outer/up-codecs.ts';
-import type { CodecName } from '../../protocol/codec-names.ts';
+import { malformed } from '../../exchange/outer/codecs/codec.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import { type Exchanging, upCodecsOf } from '../../exchange/outer/up-codecs.ts';
+import type { CodecName } from '../../exchange/protocol/codec-names.ts';
 
 /** The codecs that a run's updates may use, the run's own first. */
 export const acceptedCodecsOf = (settings: Exchanging, fragments: readonly Fragment[]): readonly CodecName[] => [

@@ -1,5 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
-import { addPluginRules } from '../../outer/plugin-rules.ts';
+import { addPluginRules } from '../../exchange/outer/plugin-rules.ts';
 import { loadPlugins } from '../../util/plugins.ts';
 import { answerCalls, RemoteCalls } from '../../util/remote-calls.ts';
 import { callerPort, portOf } from '../../util/threads.ts';

@@ -1,11 +1,11 @@
-import type { Agreement, SliceAgreement } from '../../outer/agreement.ts';
-import { chunkedMean } from '../../outer/chunked-mean.ts';
-import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
-import { type Codec, codecFor, squaresOf } from '../../outer/codecs/index.ts';
-import { squaresOfCodes } from '../../outer/codecs/numbers.ts';
-import { addContribution, openContribution, packWhole } from '../../outer/encoded-fragment.ts';
-import { type Fragment, pack, unpack } from '../../outer/fragments/fragments.ts';
-import { statisticsOffset } from '../../outer/fragments/statistics.ts';
+import type { Agreement, SliceAgreement } from '../../exchange/outer/agreement.ts';
+import { chunkedMean } from '../../exchange/outer/chunked-mean.ts';
+import { addPayload, chunkBounds, squaresIn } from '../../exchange/outer/chunks.ts';
+import { type Codec, codecFor, squaresOf } from '../../exchange/outer/codecs/index.ts';
+import { squaresOfCodes } from '../../exchange/outer/codecs/numbers.ts';
+import { addContribution, openContribution, packWhole } from '../../exchange/outer/encoded-fragment.ts';
+import { type Fragment, pack, unpack } from '../../exchange/outer/fragments/fragments.ts';
+import { statisticsOffset } from '../../exchange/outer/fragments/statistics.ts';
 import {
   averageUpdates,
   type Contribution,
@@ -13,15 +13,15 @@ import {
   type MergeRule,
   type PseudoGradient,
   scalesOf,
-} from '../../outer/merge.ts';
-import type { OuterSettings } from '../../outer/settings.ts';
-import { mergeRuleOf } from '../../outer/shared-momentum.ts';
-import type { SliceLayout } from '../../outer/slices.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import type { Exchanging } from '../../outer/up-codecs.ts';
-import { maskedBytes } from '../../privacy/secure-sum/masked.ts';
-import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
-import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../protocol/frame.ts';
+} from '../../exchange/outer/merge.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import { mergeRuleOf } from '../../exchange/outer/shared-momentum.ts';
+import type { SliceLayout } from '../../exchange/outer/slices.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import type { Exchanging } from '../../exchange/outer/up-codecs.ts';
+import { maskedBytes } from '../../exchange/privacy/secure-sum/masked.ts';
+import { type CodecName, codecParts, type NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../exchange/protocol/frame.ts';
 import { type Floats, loadFloats } from '../../util/floats.ts';
 import { acceptedCodecsOf, requireCodec } from './accepted-codecs.ts';
 import { AgreementMeter, type SampledUpdate } from './agreement-meter.ts';

@@ -1,7 +1,13 @@
-import { type Agreement, agreementOf, productsOf, Sample, type SliceAgreement } from '../../outer/agreement.ts';
-import { squaresOf } from '../../outer/codecs/index.ts';
-import { statisticsOffset } from '../../outer/fragments/statistics.ts';
-import type { SliceLayout } from '../../outer/slices.ts';
+import {
+  type Agreement,
+  agreementOf,
+  productsOf,
+  Sample,
+  type SliceAgreement,
+} from '../../exchange/outer/agreement.ts';
+import { squaresOf } from '../../exchange/outer/codecs/index.ts';
+import { statisticsOffset } from '../../exchange/outer/fragments/statistics.ts';
+import type { SliceLayout } from '../../exchange/outer/slices.ts';
 
 /** A sample of the pseudo-gradient, and its squared norm. */
 interface DeltaSummary {

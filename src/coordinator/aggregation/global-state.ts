@@ -1,18 +1,23 @@
-import type { DeltaReader } from '../../outer/chunked-mean.ts';
-import type { Outputs } from '../../outer/codecs/codec.ts';
-import { addChunk, type Codec, codecFor } from '../../outer/codecs/index.ts';
-import { CHUNK, kernels } from '../../outer/codecs/kernels.ts';
-import { encodedBytes, encodeInto, updateWriter } from '../../outer/codecs/numbers.ts';
-import { packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { statisticsOffset } from '../../outer/fragments/statistics.ts';
-import { stepFragment } from '../../outer/merge.ts';
-import { initialSecondMomentOf, OUTER_OPTIMIZERS, type OuterStep, outerStep } from '../../outer/outer-optimizer.ts';
-import { plainRangesOf, type ValueRange } from '../../outer/plain-tensors.ts';
-import { mergedCodec, type OuterSettings, sendsWhole } from '../../outer/settings.ts';
-import { isBuiltInOptimizer, type SliceLayout } from '../../outer/slices.ts';
-import { codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { DeltaReader } from '../../exchange/outer/chunked-mean.ts';
+import type { Outputs } from '../../exchange/outer/codecs/codec.ts';
+import { addChunk, type Codec, codecFor } from '../../exchange/outer/codecs/index.ts';
+import { CHUNK, kernels } from '../../exchange/outer/codecs/kernels.ts';
+import { encodedBytes, encodeInto, updateWriter } from '../../exchange/outer/codecs/numbers.ts';
+import { packWhole, streamUpdate } from '../../exchange/outer/encoded-fragment.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import { statisticsOffset } from '../../exchange/outer/fragments/statistics.ts';
+import { stepFragment } from '../../exchange/outer/merge.ts';
+import {
+  initialSecondMomentOf,
+  OUTER_OPTIMIZERS,
+  type OuterStep,
+  outerStep,
+} from '../../exchange/outer/outer-optimizer.ts';
+import { plainRangesOf, type ValueRange } from '../../exchange/outer/plain-tensors.ts';
+import { mergedCodec, type OuterSettings, sendsWhole } from '../../exchange/outer/settings.ts';
+import { isBuiltInOptimizer, type SliceLayout } from '../../exchange/outer/slices.ts';
+import { codecParts, type NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { type Floats, isStored, readInto, updatePieces } from '../../util/floats.ts';
 
 export type GlobalSettings = OuterStep &

@@ -1,4 +1,4 @@
-import { addMasks, type Mask } from '../../privacy/secure-sum/masks.ts';
+import { addMasks, type Mask } from '../../exchange/privacy/secure-sum/masks.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 

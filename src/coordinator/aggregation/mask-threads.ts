@@ -1,5 +1,5 @@
 import { availableParallelism } from 'node:os';
-import { MASK_CHUNK, type Mask } from '../../privacy/secure-sum/masks.ts';
+import { MASK_CHUNK, type Mask } from '../../exchange/privacy/secure-sum/masks.ts';
 import { ThreadClient } from '../../util/threads.ts';
 
 /** Below this many keystream words (about four seconds of work), threads are not worth starting. */

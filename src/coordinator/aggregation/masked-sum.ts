@@ -1,11 +1,11 @@
 /** The masked updates of one fragment under secure aggregation, and the unmasking of their sum. */
-import { malformed } from '../../outer/codecs/codec.ts';
-import type { OuterSettings } from '../../outer/settings.ts';
-import { fixedPointOf } from '../../privacy/secure-sum/fixed-point.ts';
-import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
-import type { Mask } from '../../privacy/secure-sum/masks.ts';
-import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
-import type { MaskedFragment } from '../../protocol/frame.ts';
+import { malformed } from '../../exchange/outer/codecs/codec.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import { fixedPointOf } from '../../exchange/privacy/secure-sum/fixed-point.ts';
+import { maskedBytes, openSum, openWithinClip } from '../../exchange/privacy/secure-sum/masked.ts';
+import type { Mask } from '../../exchange/privacy/secure-sum/masks.ts';
+import { openWhole } from '../../exchange/privacy/secure-sum/whole-numbers.ts';
+import type { MaskedFragment } from '../../exchange/protocol/frame.ts';
 
 type Payload = MaskedFragment['payload'];
 

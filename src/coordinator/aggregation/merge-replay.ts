@@ -1,8 +1,8 @@
 /** Replays logged merges on slices. A coordinator that restarts and a worker that is replaced take the same steps. */
-import { encodedBytes } from '../../outer/codecs/numbers.ts';
-import type { MergeRule } from '../../outer/merge.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import { codecParts } from '../../protocol/codec-names.ts';
+import { encodedBytes } from '../../exchange/outer/codecs/numbers.ts';
+import type { MergeRule } from '../../exchange/outer/merge.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import { codecParts } from '../../exchange/protocol/codec-names.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { MergeLog } from '../store/merge-log.ts';
 import type { Payload, SliceUpdate } from './slice-calls.ts';

@@ -1,7 +1,7 @@
 /** The arguments and results of a `SliceWorker`'s methods. `unit` is a position in the worker's list of slices. */
-import type { MergeRule } from '../../outer/merge.ts';
-import type { SliceLayout } from '../../outer/slices.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { MergeRule } from '../../exchange/outer/merge.ts';
+import type { SliceLayout } from '../../exchange/outer/slices.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import type { AggregationSettings, Merged } from './aggregation.ts';
 
 export type Payload = EncodedFragment['payload'];

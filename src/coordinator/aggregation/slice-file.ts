@@ -1,5 +1,5 @@
 /** One part of one slice as a safetensors file, in the checkpoint format of `run/checkpoints/run-checkpoint.ts`. */
-import { type Fragment, shapeOf } from '../../outer/fragments/fragments.ts';
+import { type Fragment, shapeOf } from '../../exchange/outer/fragments/fragments.ts';
 import { type Floats, readInto } from '../../util/floats.ts';
 
 function headerOf({ tensors }: Fragment): Buffer {

@@ -1,5 +1,5 @@
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { type SliceBounds, type SliceLayout, sliceLayoutsOf } from '../../outer/slices.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import { type SliceBounds, type SliceLayout, sliceLayoutsOf } from '../../exchange/outer/slices.ts';
 import { allEnded, inLanes } from './turns.ts';
 import type { WorkerPlace } from './worker-place.ts';
 

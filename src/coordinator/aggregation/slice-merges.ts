@@ -1,10 +1,10 @@
 /** Carries out one merge on all slices of a fragment, and chooses what the log keeps of it. */
-import { type Agreement, agreementOf } from '../../outer/agreement.ts';
-import { isBuiltInAveraging } from '../../outer/average.ts';
-import { encodedBytes, pasteNumbers } from '../../outer/codecs/numbers.ts';
-import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import { type Agreement, agreementOf } from '../../exchange/outer/agreement.ts';
+import { isBuiltInAveraging } from '../../exchange/outer/average.ts';
+import { encodedBytes, pasteNumbers } from '../../exchange/outer/codecs/numbers.ts';
+import { mergedCodec, sendsWhole } from '../../exchange/outer/settings.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { freeNow } from '../../util/floats.ts';
 import { type LoggedMerge, type MergeLog, NO_BLOB } from '../store/merge-log.ts';
 import type { AggregationSettings, MaskedSumInput, Weights } from './aggregation.ts';

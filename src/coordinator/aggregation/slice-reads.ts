@@ -1,5 +1,5 @@
 /** Reads a fragment's arrays from the workers that own its slices. The caller keeps merges from running meanwhile. */
-import { unpack } from '../../outer/fragments/fragments.ts';
+import { unpack } from '../../exchange/outer/fragments/fragments.ts';
 import { type Floats, freeIfUnshared } from '../../util/floats.ts';
 import { hashOf } from '../store/blobs.ts';
 import { eachSlice, type SliceMap } from './slice-map.ts';

@@ -1,9 +1,9 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { malformed, notFinite } from '../../outer/codecs/codec.ts';
-import { allFinite } from '../../outer/registry.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import { PIECE_BYTES } from '../../protocol/hash.ts';
+import { malformed, notFinite } from '../../exchange/outer/codecs/codec.ts';
+import { allFinite } from '../../exchange/outer/registry.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import { PIECE_BYTES } from '../../exchange/protocol/hash.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { FloatFiles, spillBytes } from '../../util/float-files.ts';

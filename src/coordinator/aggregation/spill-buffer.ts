@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { closeSync, openSync, readSync, unlinkSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { freeNow } from '../../util/floats.ts';
 import type { PayloadBuffer } from './aggregation.ts';

@@ -1,4 +1,4 @@
-import { type Fragment, shapeOf } from '../../outer/fragments/fragments.ts';
+import { type Fragment, shapeOf } from '../../exchange/outer/fragments/fragments.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { StoredFloats } from '../../util/floats.ts';
 

@@ -1,8 +1,8 @@
 import pLimit, { type LimitFunction } from 'p-limit';
-import { malformed } from '../../outer/codecs/codec.ts';
-import { cutNumbers, encodedBytes } from '../../outer/codecs/numbers.ts';
-import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import { malformed } from '../../exchange/outer/codecs/codec.ts';
+import { cutNumbers, encodedBytes } from '../../exchange/outer/codecs/numbers.ts';
+import { type CodecName, codecParts, type NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { freeIfUnshared } from '../../util/floats.ts';
 import { requireCodec } from './accepted-codecs.ts';
 import type { UpdateNorm } from './aggregation.ts';

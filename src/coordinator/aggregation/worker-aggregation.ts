@@ -13,11 +13,11 @@
  * Results equal those of whole fragments, except for rounding in a clipped update's norm. Losing a merge thread fails
  * the run if the run has no slices, or if the thread held an upload that the log would not keep.
  */
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { canSlice, sliceElementsOf } from '../../outer/slices.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import { canSlice, sliceElementsOf } from '../../exchange/outer/slices.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import { wordsOf } from '../../exchange/privacy/secure-sum/fixed-point.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { HelioError } from '../../util/errors.ts';
 import { FloatFile, FloatFiles, type FloatFolder } from '../../util/float-files.ts';
 import type { Floats } from '../../util/floats.ts';

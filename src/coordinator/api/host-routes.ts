@@ -1,6 +1,6 @@
 import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
-import { json } from '../../net/openapi.ts';
-import { receiptSchema } from '../../protocol/receipts.ts';
+import { json } from '../../exchange/net/openapi.ts';
+import { receiptSchema } from '../../exchange/protocol/receipts.ts';
 import { allIslands, countOf } from '../core/membership/roster.ts';
 import { keysOf } from '../core/persistent-map.ts';
 import type { RunState } from '../core/state.ts';

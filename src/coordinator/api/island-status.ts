@@ -1,5 +1,5 @@
-import type { IslandMessage } from '../../protocol/messages.ts';
-import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
+import type { IslandMessage } from '../../exchange/protocol/messages.ts';
+import { type ExplainedStatus, explainedStatus } from '../../exchange/protocol/status.ts';
 import { integer } from '../../util/format.ts';
 import { suspensionOf } from '../core/faults/index.ts';
 import { isPicked } from '../core/membership/sampling.ts';

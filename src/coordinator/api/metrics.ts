@@ -1,6 +1,6 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client';
-import type { Traffic } from '../../net/traffic-counter.ts';
-import type { LinkQuality } from '../../protocol/link-quality.ts';
+import type { Traffic } from '../../exchange/net/traffic-counter.ts';
+import type { LinkQuality } from '../../exchange/protocol/link-quality.ts';
 import { allIslands } from '../core/membership/roster.ts';
 import { type Phase, type RunState, runStepOf } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';

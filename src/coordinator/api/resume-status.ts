@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { abbreviatedList, count, roughly } from '../../util/format.ts';
 import { gatherTimeoutMs } from '../core/lifecycle/gathering.ts';
 import { waitsWithoutIslands } from '../core/membership/absence.ts';

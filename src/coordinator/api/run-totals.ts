@@ -1,4 +1,4 @@
-import { reportedLoss } from '../../protocol/messages.ts';
+import { reportedLoss } from '../../exchange/protocol/messages.ts';
 import { totalProgress } from '../core/membership/membership.ts';
 import { allIslands } from '../core/membership/roster.ts';
 import { type Island, type RunState, runStepOf } from '../core/state.ts';

@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { integer } from '../../util/format.ts';
 import { isOver, type RunState, runStepOf } from '../core/state.ts';
 

@@ -1,12 +1,12 @@
-import type { Agreement } from '../../outer/agreement.ts';
-import type { OuterRates } from '../../outer/strategies.ts';
-import type { BaseStorage } from '../../protocol/base-storage.ts';
-import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { CoordinatorMessage, Progress } from '../../protocol/messages.ts';
-import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts';
-import type { SiteMetrics } from '../../protocol/site-metrics.ts';
-import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
-import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
+import type { Agreement } from '../../exchange/outer/agreement.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
+import type { BaseStorage } from '../../exchange/protocol/base-storage.ts';
+import type { EnergyTotals } from '../../exchange/protocol/energy.ts';
+import type { CoordinatorMessage, Progress } from '../../exchange/protocol/messages.ts';
+import type { Contributor, MaskingKey, Sum } from '../../exchange/protocol/secure-sum.ts';
+import type { SiteMetrics } from '../../exchange/protocol/site-metrics.ts';
+import type { SlowLinkSettings } from '../../exchange/protocol/slow-link.ts';
+import type { ExplainedStatus, Reason } from '../../exchange/protocol/status.ts';
 import type { TrainingProgress } from './faults/rollback.ts';
 import type {
   ConductRecord,

@@ -1,12 +1,12 @@
-import type { TotalsShape } from '../../model-metrics/totals.ts';
-import type { FineTuneOptimizer } from '../../outer/elastic.ts';
-import type { OuterSettings } from '../../outer/settings.ts';
-import type { UpCodec } from '../../outer/up-codecs.ts';
-import type { Progress } from '../../protocol/messages.ts';
-import type { Role } from '../../protocol/rl.ts';
-import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
-import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
-import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
+import type { FineTuneOptimizer } from '../../exchange/outer/elastic.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import type { UpCodec } from '../../exchange/outer/up-codecs.ts';
+import type { Progress } from '../../exchange/protocol/messages.ts';
+import type { Role } from '../../exchange/protocol/rl.ts';
+import type { MaskingKey, Sum } from '../../exchange/protocol/secure-sum.ts';
+import type { SlowLinkSettings } from '../../exchange/protocol/slow-link.ts';
+import { type ExplainedStatus, explainedStatus, type Reason } from '../../exchange/protocol/status.ts';
+import type { TotalsShape } from '../../ml/metrics/totals.ts';
 import type {
   Conduct,
   DivergenceWatch,

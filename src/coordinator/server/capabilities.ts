@@ -1,4 +1,4 @@
-import { requirementsOf } from '../../protocol/run-file/requirements.ts';
+import { requirementsOf } from '../../exchange/protocol/run-file/requirements.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello } from './peer.ts';

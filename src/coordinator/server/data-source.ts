@@ -1,4 +1,4 @@
-import type { RowRequest } from '../../protocol/delivery.ts';
+import type { RowRequest } from '../../exchange/protocol/delivery.ts';
 
 /** A run's data for delivery (`protocol/delivery.ts`). The host prepares them; the coordinator controls access. */
 export interface DataSource {

@@ -1,5 +1,5 @@
-import type { Content, Packed, Transfer } from '../../protocol/frame.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { Content, Packed, Transfer } from '../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
 import type { MergeResult } from '../aggregation/worker-aggregation.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import type { Island } from '../core/state.ts';

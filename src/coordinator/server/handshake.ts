@@ -1,17 +1,17 @@
-import { revokedInvitation } from '../../protocol/invitation.ts';
-import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
-import { RefusedForNow } from '../../protocol/refusal.ts';
-import { holdsOutOwn } from '../../protocol/run-file/job.ts';
-import { offersResult } from '../../protocol/run-file/publish.ts';
-import { runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { explainedStatus } from '../../protocol/status.ts';
+import { revokedInvitation } from '../../exchange/protocol/invitation.ts';
+import { MAX_HELLO_BYTES } from '../../exchange/protocol/messages.ts';
+import { RefusedForNow } from '../../exchange/protocol/refusal.ts';
+import { holdsOutOwn } from '../../exchange/protocol/run-file/job.ts';
+import { offersResult } from '../../exchange/protocol/run-file/publish.ts';
+import { runKindOf } from '../../exchange/protocol/run-file/run-kind.ts';
+import { explainedStatus } from '../../exchange/protocol/status.ts';
 import {
   agreedVersion,
   CAPABILITIES,
   OLDEST_PROTOCOL,
   PROTOCOL_VERSION,
   requireCurrentIsland,
-} from '../../protocol/versions.ts';
+} from '../../exchange/protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import { masksScores, suspensionOf, usesTaken } from '../core/faults/index.ts';

@@ -1,5 +1,5 @@
-import { networksOf, rateLimitKey } from '../../net/address.ts';
-import { RefusedForNow } from '../../protocol/refusal.ts';
+import { networksOf, rateLimitKey } from '../../exchange/net/address.ts';
+import { RefusedForNow } from '../../exchange/protocol/refusal.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Hello, Peer } from './peer.ts';
 

@@ -1,4 +1,4 @@
-import { rateLimitKey } from '../../net/address.ts';
+import { rateLimitKey } from '../../exchange/net/address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { freeNames } from '../core/membership/membership.ts';

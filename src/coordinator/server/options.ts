@@ -1,10 +1,10 @@
-import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
-import type { JoinCodeServer } from '../../net/join-code-routes.ts';
-import type { Traffic } from '../../net/traffic-counter.ts';
-import type { BaseOffer } from '../../protocol/base-offer.ts';
-import type { WebFile } from '../../protocol/delivery.ts';
-import type { Payload } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { BandwidthLimiter } from '../../exchange/net/bandwidth-limiter.ts';
+import type { JoinCodeServer } from '../../exchange/net/join-code-routes.ts';
+import type { Traffic } from '../../exchange/net/traffic-counter.ts';
+import type { BaseOffer } from '../../exchange/protocol/base-offer.ts';
+import type { WebFile } from '../../exchange/protocol/delivery.ts';
+import type { Payload } from '../../exchange/protocol/frame.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import type { WorkerAggregation } from '../aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../core/events.ts';
 import type { TrainingProgress } from '../core/faults/index.ts';

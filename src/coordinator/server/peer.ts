@@ -1,14 +1,14 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
-import { type TokenBucket, unauthenticatedLimit } from '../../net/limits.ts';
-import type { Traffic } from '../../net/traffic-counter.ts';
-import { Channel, overWebSocket, type SendScheduler } from '../../protocol/channel.ts';
-import type { EngineReport } from '../../protocol/engine-report.ts';
-import type { Reception } from '../../protocol/frame.ts';
-import type { IslandLocation } from '../../protocol/location.ts';
-import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
-import type { RelayedLink } from '../../protocol/relay.ts';
+import type { BandwidthMeter } from '../../exchange/net/bandwidth-meter.ts';
+import { type TokenBucket, unauthenticatedLimit } from '../../exchange/net/limits.ts';
+import type { Traffic } from '../../exchange/net/traffic-counter.ts';
+import { Channel, overWebSocket, type SendScheduler } from '../../exchange/protocol/channel.ts';
+import type { EngineReport } from '../../exchange/protocol/engine-report.ts';
+import type { Reception } from '../../exchange/protocol/frame.ts';
+import type { IslandLocation } from '../../exchange/protocol/location.ts';
+import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../exchange/protocol/messages.ts';
+import type { RelayedLink } from '../../exchange/protocol/relay.ts';
 import type { SliceLink } from './slice-link.ts';
 
 export type Hello = IslandMessage & { readonly kind: 'hello' };

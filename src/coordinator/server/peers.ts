@@ -1,9 +1,9 @@
-import { BandwidthMeter } from '../../net/bandwidth-meter.ts';
-import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
-import type { PartialTransfer } from '../../protocol/frame.ts';
-import type { LinkQuality } from '../../protocol/link-quality.ts';
-import { refusal } from '../../protocol/refusal.ts';
-import type { Reason } from '../../protocol/status.ts';
+import { BandwidthMeter } from '../../exchange/net/bandwidth-meter.ts';
+import { type Traffic, TrafficCounter } from '../../exchange/net/traffic-counter.ts';
+import type { PartialTransfer } from '../../exchange/protocol/frame.ts';
+import type { LinkQuality } from '../../exchange/protocol/link-quality.ts';
+import { refusal } from '../../exchange/protocol/refusal.ts';
+import type { Reason } from '../../exchange/protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ControlMessage, Event } from '../core/events.ts';
 import { HeartbeatMonitor, timeoutReason } from '../core/membership/heartbeats.ts';

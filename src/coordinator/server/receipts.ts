@@ -1,4 +1,4 @@
-import { type Receipt, receiptText } from '../../protocol/receipts.ts';
+import { type Receipt, receiptText } from '../../exchange/protocol/receipts.ts';
 import type { MergedUpdate } from '../core/state.ts';
 import type { ReceiptBatch, SignedReceipt } from '../store/receipts.ts';
 import type { ServerOptions } from './options.ts';

@@ -1,4 +1,4 @@
-import type { RlSettings } from '../../protocol/run-file/rl.ts';
+import type { RlSettings } from '../../exchange/protocol/run-file/rl.ts';
 
 /** A prompt as the coordinator sees it. Its answer stays inside `score`. */
 export interface TaskPrompt {
@@ -8,7 +8,7 @@ export interface TaskPrompt {
   score(completions: readonly (readonly number[])[]): Promise<readonly number[]>;
 }
 
-/** The prompts and the reward of a reinforcement learning run. `src/rl/` implements it. */
+/** The prompts and the reward of a reinforcement learning run. `src/coordinator/rl/` implements it. */
 export interface RlTask {
   readonly settings: RlSettings;
   readonly vocabularySize: number;

@@ -1,4 +1,4 @@
-import type { BaseOffer } from '../../protocol/base-offer.ts';
+import type { BaseOffer } from '../../exchange/protocol/base-offer.ts';
 import type { ServerOptions } from './options.ts';
 
 type Options = Pick<ServerOptions, 'base' | 'baseOffer' | 'expandedBase'>;

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { encodedBytes } from '../../outer/codecs/numbers.ts';
-import { slicesOf } from '../../outer/slices.ts';
-import type { NumberCodecName } from '../../protocol/codec-names.ts';
-import type { Content } from '../../protocol/frame.ts';
-import type { IslandMessage } from '../../protocol/messages.ts';
-import { sliceHash } from '../../protocol/slices.ts';
+import { encodedBytes } from '../../exchange/outer/codecs/numbers.ts';
+import { slicesOf } from '../../exchange/outer/slices.ts';
+import type { NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { Content } from '../../exchange/protocol/frame.ts';
+import type { IslandMessage } from '../../exchange/protocol/messages.ts';
+import { sliceHash } from '../../exchange/protocol/slices.ts';
 import { floatBytes, freeNow, isStored, release, retain } from '../../util/floats.ts';
 import { inLanes } from '../aggregation/turns.ts';
 import type { SentSlice, SliceListener, WorkerAggregation } from '../aggregation/worker-aggregation.ts';

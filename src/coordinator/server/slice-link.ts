@@ -1,4 +1,4 @@
-import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
+import type { BandwidthMeter } from '../../exchange/net/bandwidth-meter.ts';
 
 /** Memory for the slices that one island sends, or fetches, at one time. Further requests wait unread. */
 const MAX_BUFFERED_BYTES = 64 * 2 ** 20;

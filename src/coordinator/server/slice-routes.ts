@@ -1,10 +1,10 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
-import type { RequestHandler } from '../../net/listener.ts';
-import { PIECE_BYTES } from '../../protocol/hash.ts';
-import { MAX_SLICE_REQUESTS, SLICES_PATH } from '../../protocol/slices.ts';
+import type { BandwidthLimiter } from '../../exchange/net/bandwidth-limiter.ts';
+import type { RequestHandler } from '../../exchange/net/listener.ts';
+import { PIECE_BYTES } from '../../exchange/protocol/hash.ts';
+import { MAX_SLICE_REQUESTS, SLICES_PATH } from '../../exchange/protocol/slices.ts';
 import { freeIfUnshared, freeNow } from '../../util/floats.ts';
 import type { SliceLink } from './slice-link.ts';
 

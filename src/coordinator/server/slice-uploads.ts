@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import { encodedBytes } from '../../outer/codecs/numbers.ts';
-import { slicesOf } from '../../outer/slices.ts';
-import type { IslandMessage } from '../../protocol/messages.ts';
-import { slicesHash, type UploadBegin } from '../../protocol/slices.ts';
+import { encodedBytes } from '../../exchange/outer/codecs/numbers.ts';
+import { slicesOf } from '../../exchange/outer/slices.ts';
+import type { IslandMessage } from '../../exchange/protocol/messages.ts';
+import { slicesHash, type UploadBegin } from '../../exchange/protocol/slices.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { SlicedUpload } from '../aggregation/worker-aggregation.ts';
 import { acceptsUpload, mayBeAwaited } from '../core/schedule/schedule.ts';

@@ -1,5 +1,5 @@
-import type { Content, Transfer } from '../../protocol/frame.ts';
-import { isSignedBy, updateText } from '../../protocol/identity.ts';
+import type { Content, Transfer } from '../../exchange/protocol/frame.ts';
+import { isSignedBy, updateText } from '../../exchange/protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { UpdateNorm } from '../aggregation/aggregation.ts';
 import type { Event } from '../core/events.ts';

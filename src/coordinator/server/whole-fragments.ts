@@ -1,5 +1,5 @@
-import { type Packed, type Payload, shared } from '../../protocol/frame.ts';
-import { contentHash } from '../../protocol/hash.ts';
+import { type Packed, type Payload, shared } from '../../exchange/protocol/frame.ts';
+import { contentHash } from '../../exchange/protocol/hash.ts';
 import { floatBytes, isStored, type StoredFloats } from '../../util/floats.ts';
 import type { WorkerAggregation } from '../aggregation/worker-aggregation.ts';
 import type { RunState } from '../core/state.ts';

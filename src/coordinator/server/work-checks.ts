@@ -1,7 +1,7 @@
-import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import type { Ranges } from '../../protocol/ranges.ts';
-import type { AnswerPart } from '../../protocol/step-checks.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
+import type { Ranges } from '../../exchange/protocol/ranges.ts';
+import type { AnswerPart } from '../../exchange/protocol/step-checks.ts';
 
 /** Verifies sampled steps by recomputing them. Implemented by a host that pays for the work. */
 export interface WorkChecks {

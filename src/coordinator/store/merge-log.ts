@@ -3,7 +3,7 @@
  * the averaged float32 pseudo-gradient Δ.
  */
 import { z } from 'zod';
-import { CODEC_PATTERN, type CodecName } from '../../protocol/codec-names.ts';
+import { CODEC_PATTERN, type CodecName } from '../../exchange/protocol/codec-names.ts';
 import { BLOB_NAME } from './blobs.ts';
 
 const updateSchema = z.object({

@@ -1,4 +1,4 @@
-import type { Receipt } from '../../protocol/receipts.ts';
+import type { Receipt } from '../../exchange/protocol/receipts.ts';
 import type { Database, Transaction } from './database.ts';
 
 /** The host's signed receipt for an island's work. Receipts outlive checkpoints, as evidence for either side. */

@@ -1,4 +1,4 @@
-import type { OuterRates } from '../../outer/strategies.ts';
+import type { OuterRates } from '../../exchange/outer/strategies.ts';
 import type { Effect, Event } from '../core/events.ts';
 import type { TrainingProgress } from '../core/faults/index.ts';
 import type { ValidatedModel } from '../core/faults/state.ts';

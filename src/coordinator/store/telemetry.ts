@@ -1,4 +1,4 @@
-import { type Agreement, meanCosine } from '../../outer/agreement.ts';
+import { type Agreement, meanCosine } from '../../exchange/outer/agreement.ts';
 import type { RunRecord } from '../core/events.ts';
 import { isHeld } from './database.ts';
 import { Downsampler, type Points } from './downsample.ts';

@@ -2,7 +2,7 @@
  * Reads the tool calls that a model has written: as JSON (Qwen 2.5 and 3, Llama, Mistral, gpt-oss), in tags (Qwen 3.5,
  * Nemotron, GLM), as Python (LFM2, OLMo) or in Gemma 4's notation.
  */
-import { parseExactJson } from '../../formats/json-records.ts';
+import { parseExactJson } from '../../util/formats/json-records.ts';
 import { isObject } from '../record-fields.ts';
 
 export interface Tool {

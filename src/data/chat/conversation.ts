@@ -1,5 +1,5 @@
-import { exactJson } from '../../formats/exact-json.ts';
 import { HelioError } from '../../util/errors.ts';
+import { exactJson } from '../../util/formats/exact-json.ts';
 
 /** One message. Other fields (a name, tool calls) are passed to the template as they are. */
 export interface Message {

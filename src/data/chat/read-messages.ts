@@ -1,6 +1,6 @@
-import { exactJson } from '../../formats/exact-json.ts';
-import { parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
+import { exactJson } from '../../util/formats/exact-json.ts';
+import { parseExactRecord, parseJsonRecord } from '../../util/formats/json-records.ts';
 import { type ReadingReport, shownName } from '../reading-report.ts';
 import { foldField, isEmpty, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
 import { ASSISTANT, type Message, type ToolCall } from './conversation.ts';

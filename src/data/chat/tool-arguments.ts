@@ -2,7 +2,7 @@
  * Undoes what Apache Arrow does to tools and their calls. It stores all calls in one structure, so each gets the
  * arguments of all others as nulls, and an integer becomes a float if another call has a float of that name.
  */
-import { spellingOf } from '../../formats/exact-json.ts';
+import { spellingOf } from '../../util/formats/exact-json.ts';
 import { isObject, type JsonObject } from '../record-fields.ts';
 import type { Message, ToolCall } from './conversation.ts';
 import type { RecordPlace } from './read-messages.ts';

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
-import { quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { quoted } from '../../util/formats/problems.ts';
 import type { ExampleSet } from '../examples.ts';
 import { isFolder } from './listing.ts';
 

@@ -1,9 +1,9 @@
 /** Reads folders with one subfolder of PNG and JPEG images for each class. */
 import { totalmem } from 'node:os';
 import path from 'node:path';
-import { foldName, normalizeText } from '../../formats/cells.ts';
-import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { foldName, normalizeText } from '../../util/formats/cells.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import type { ExampleSet } from '../examples.ts';
 import { permutation } from '../permutation.ts';
 import { compareNames, findClassRoot, listImages } from './listing.ts';

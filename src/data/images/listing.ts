@@ -1,8 +1,8 @@
 /** Finds the images in a folder, and the subfolders that are its classes. Nothing is decoded here. */
 import { closeSync, openSync, readdirSync, readSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { counted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { counted } from '../../util/formats/problems.ts';
 import { imageTypeOf, SIGNATURE_BYTES } from './header.ts';
 import { IMAGE_LIMITS, SKIPPED } from './load.ts';
 import type { Tally } from './tally.ts';

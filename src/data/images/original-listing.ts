@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import { lstatSync } from 'node:fs';
 import path from 'node:path';
-import { counted } from '../../formats/problems.ts';
+import { counted } from '../../util/formats/problems.ts';
 
 /** A fingerprint of the files in a run's image folders. */
 export interface ImageListing {

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { counted } from '../../formats/problems.ts';
+import { counted } from '../../util/formats/problems.ts';
 
 const MAX_NAMED = 3;
 

@@ -1,6 +1,6 @@
 /** The parts of @huggingface/jinja that this folder builds on. The package exports neither their types nor its values. */
 import * as jinja from '@huggingface/jinja';
-import { plainKey, spellingOf } from '../../formats/exact-json.ts';
+import { plainKey, spellingOf } from '../../util/formats/exact-json.ts';
 
 export interface Token {
   readonly type: string;

@@ -1,5 +1,5 @@
 /** Python's rules for the values of a template: whitespace, `str()`, `json.dumps`, equality and iteration. */
-import { floatText } from '../../formats/exact-json.ts';
+import { floatText } from '../../util/formats/exact-json.ts';
 import { isUndefined, type Keywords, text as textValue, type Value, wrapped } from './library.ts';
 
 /** The characters of `str.isspace`, as the body of a character class. */

@@ -1,7 +1,7 @@
 /** Reads a classifier's examples from a table, from class folders or from IDX files. No pixels are kept. */
 import path from 'node:path';
-import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import type { ExampleSet } from '../examples.ts';
 import { readIdxPair } from '../images/idx.ts';
 import { labelClassFolders, listClassFolders } from '../images/image-folder.ts';

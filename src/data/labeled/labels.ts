@@ -1,7 +1,8 @@
 /** What a pretrained model learns to predict from a table: one class, several labels, or numbers. */
-import { isMissing } from '../../formats/cells.ts';
-import { counted, quoted } from '../../formats/problems.ts';
+
 import { orUndefined } from '../../util/attempt.ts';
+import { isMissing } from '../../util/formats/cells.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import type { PredictionTask } from '../examples.ts';
 import { type EncodedTargets, encodeTargets, unknownValue } from '../tables/encode-rows.ts';
 import { isNamedId, mayBeIdentifier } from '../tables/identifiers.ts';

@@ -1,8 +1,8 @@
-import { isMissing, isMissingNumber } from '../../formats/cells.ts';
-import { areDayNumbers, expandDate, isDate } from '../../formats/dates.ts';
-import { clockOf, parseDuration } from '../../formats/durations.ts';
-import { numberReadings, type ParsedColumn, symbolOf } from '../../formats/numbers.ts';
-import { quoted } from '../../formats/problems.ts';
+import { isMissing, isMissingNumber } from '../../util/formats/cells.ts';
+import { areDayNumbers, expandDate, isDate } from '../../util/formats/dates.ts';
+import { clockOf, parseDuration } from '../../util/formats/durations.ts';
+import { numberReadings, type ParsedColumn, symbolOf } from '../../util/formats/numbers.ts';
+import { quoted } from '../../util/formats/problems.ts';
 import { sampleByContent } from '../row-order.ts';
 import { isBirthDate, isNamedDate, isNamedDay, isNamedId } from './identifiers.ts';
 import { labelText } from './labels.ts';

@@ -1,6 +1,6 @@
-import { isMissingNumber } from '../../formats/cells.ts';
-import { counted, quoted } from '../../formats/problems.ts';
 import type { HelioError } from '../../util/errors.ts';
+import { isMissingNumber } from '../../util/formats/cells.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import { LocatedError } from '../../util/located-error.ts';
 import type { ExampleSet } from '../examples.ts';
 import { labelIndexer, labelText, MISSING, UNKNOWN } from './labels.ts';

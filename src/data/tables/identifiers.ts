@@ -1,4 +1,4 @@
-import { foldName } from '../../formats/cells.ts';
+import { foldName } from '../../util/formats/cells.ts';
 import type { Label } from './labels.ts';
 
 /**

@@ -1,6 +1,6 @@
-import { columnFinder } from '../../formats/cells.ts';
-import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { columnFinder } from '../../util/formats/cells.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import type { NotedSplit, SplitRule } from '../row-order.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
 import { encodeTargets } from './encode-rows.ts';

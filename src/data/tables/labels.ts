@@ -1,5 +1,5 @@
-import { columnFinder, foldName, isMissing, normalizeText } from '../../formats/cells.ts';
-import { withOwnDigits } from '../../formats/single-precision.ts';
+import { columnFinder, foldName, isMissing, normalizeText } from '../../util/formats/cells.ts';
+import { withOwnDigits } from '../../util/formats/single-precision.ts';
 
 /** Values of a categorical column. Spellings of one label, such as ill, ILL and "ill.", or 0 and 0.0, are one value. */
 

@@ -1,9 +1,21 @@
-import { isMissingNumber } from '../../formats/cells.ts';
-import { areDayNumbers, type DateOrder, evidentDateOrder, parseDates, SPREADSHEET_DAYS } from '../../formats/dates.ts';
-import { type Clock, parseDuration } from '../../formats/durations.ts';
-import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../formats/numbers.ts';
-import { counted, quoted } from '../../formats/problems.ts';
 import type { HelioError } from '../../util/errors.ts';
+import { isMissingNumber } from '../../util/formats/cells.ts';
+import {
+  areDayNumbers,
+  type DateOrder,
+  evidentDateOrder,
+  parseDates,
+  SPREADSHEET_DAYS,
+} from '../../util/formats/dates.ts';
+import { type Clock, parseDuration } from '../../util/formats/durations.ts';
+import {
+  decimalMarkOf,
+  numberReadings,
+  type ParsedColumn,
+  parseNumbers,
+  symbolOf,
+} from '../../util/formats/numbers.ts';
+import { counted, quoted } from '../../util/formats/problems.ts';
 import { LocatedError } from '../../util/located-error.ts';
 import type { Column, TableFormat, TimeUnit } from './layout.ts';
 import { requireColumn, type TablePart, unusable } from './table-parts.ts';

@@ -1,6 +1,7 @@
 import { closeSync, openSync, readSync } from 'node:fs';
-import { columnFinder } from '../../formats/cells.ts';
-import { type Source, unreadable } from '../../formats/problems.ts';
+import { HelioError } from '../../util/errors.ts';
+import { columnFinder } from '../../util/formats/cells.ts';
+import { type Source, unreadable } from '../../util/formats/problems.ts';
 import {
   checkTableMemory,
   checkTableSize,
@@ -8,10 +9,9 @@ import {
   type RawTable,
   type TableOptions,
   tableBytesOf,
-} from '../../formats/raw-table.ts';
-import { readTableFile, tableMemoryBytes } from '../../formats/table-file.ts';
-import { binaryFormatOf } from '../../formats/text-encoding.ts';
-import { HelioError } from '../../util/errors.ts';
+} from '../../util/formats/raw-table.ts';
+import { readTableFile, tableMemoryBytes } from '../../util/formats/table-file.ts';
+import { binaryFormatOf } from '../../util/formats/text-encoding.ts';
 import { parquetRows, parquetShape, timeUnits } from '../parquet.ts';
 import type { TableLayout, TimeUnit } from './layout.ts';
 

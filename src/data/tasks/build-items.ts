@@ -1,7 +1,7 @@
 /** Turns records into prompts, choices and targets, by the rules of lm-eval's `ConfigurableTask`. */
 
 import { isDeepStrictEqual } from 'node:util';
-import { quoted } from '../../formats/problems.ts';
+import { quoted } from '../../util/formats/problems.ts';
 import { promptTemplate } from './prompt-template.ts';
 import { pythonSampler } from './python-random.ts';
 import { isSpace, parseList, pythonString } from './python-text.ts';

@@ -1,7 +1,7 @@
 /** Tokenizes a task's items as lm-eval's Hugging Face backend does, and checks that they fit the model. */
 
-import { quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
+import { quoted } from '../../util/formats/problems.ts';
 import type { Conversation } from '../chat/conversation.ts';
 import { promptRenderer } from '../chat/encode-chat.ts';
 import type { Tokenizer } from '../tokenizer.ts';

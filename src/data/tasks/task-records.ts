@@ -1,4 +1,4 @@
-import { decodeText } from '../../formats/text-encoding.ts';
+import { decodeText } from '../../util/formats/text-encoding.ts';
 import { parseRecords, readRecords, readUnpacked } from '../text/record-files.ts';
 import type { FileRecords } from '../text/table-records.ts';
 import { messageOf, type TaskRecord, taskError } from './task.ts';

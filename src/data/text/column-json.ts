@@ -1,6 +1,6 @@
-import { exactJson, plainKey, plainNumber } from '../../formats/exact-json.ts';
-import { type JsonRecord, parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
-import type { Source } from '../../formats/problems.ts';
+import { exactJson, plainKey, plainNumber } from '../../util/formats/exact-json.ts';
+import { type JsonRecord, parseExactRecord, parseJsonRecord } from '../../util/formats/json-records.ts';
+import type { Source } from '../../util/formats/problems.ts';
 import { isObject } from '../record-fields.ts';
 
 /**

@@ -14,17 +14,17 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { z } from 'zod';
-import { COMMENT, parseJsonRecord, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
-import type { Source } from '../../formats/problems.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+import { COMMENT, parseJsonRecord, splitJsonRecords, WRAPPER } from '../../util/formats/json-records.ts';
+import type { Source } from '../../util/formats/problems.ts';
 import {
   binaryFormatOf,
   chunkDecoder,
   detectEncoding,
   ENCODING_SAMPLE_BYTES,
   type TextEncoding,
-} from '../../formats/text-encoding.ts';
-import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+} from '../../util/formats/text-encoding.ts';
 import { readRebuildable, withFields } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { type NamedFields, namesIn } from '../named-fields.ts';

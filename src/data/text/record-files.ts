@@ -1,10 +1,10 @@
 import { readFileSync, statSync } from 'node:fs';
 import { gunzipSync, zstdDecompressSync } from 'node:zlib';
-import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
-import type { Source } from '../../formats/problems.ts';
-import { withOwnDigits } from '../../formats/single-precision.ts';
-import { binaryFormatOf, decodeText } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseJsonRecord, splitJsonRecords } from '../../util/formats/json-records.ts';
+import type { Source } from '../../util/formats/problems.ts';
+import { withOwnDigits } from '../../util/formats/single-precision.ts';
+import { binaryFormatOf, decodeText } from '../../util/formats/text-encoding.ts';
 import { parquetRows } from '../parquet.ts';
 import { isObject, type JsonObject } from '../record-fields.ts';
 import { columnRecords, MESSAGE_LIST } from './column-json.ts';

@@ -4,9 +4,9 @@
  * This file recognizes the layout; `prompt-records.ts` and `preference-pairs.ts` read the two with most variants.
  */
 
-import { plainNumber } from '../../formats/exact-json.ts';
-import { COMMENT, needsExactParse, parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
+import { plainNumber } from '../../util/formats/exact-json.ts';
+import { COMMENT, needsExactParse, parseExactRecord, parseJsonRecord } from '../../util/formats/json-records.ts';
 import { ASSISTANT, hasStructuredData } from '../chat/conversation.ts';
 import { asList } from '../chat/read-messages.ts';
 import type { DataKeys } from '../data-keys.ts';

@@ -1,5 +1,5 @@
-import { parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseExactRecord, parseJsonRecord } from '../../util/formats/json-records.ts';
 import { shownName } from '../reading-report.ts';
 import { foldField, type JsonObject } from '../record-fields.ts';
 import { CHOICES, CHOSEN, MEDIA, MESSAGES, NAMES, REJECTED, VERDICTS } from './field-names.ts';

@@ -1,5 +1,5 @@
-import { exactJson } from '../../formats/exact-json.ts';
 import type { HelioError } from '../../util/errors.ts';
+import { exactJson } from '../../util/formats/exact-json.ts';
 import { DataError } from '../data-keys.ts';
 import { type NamedFields, namesIn } from '../named-fields.ts';
 import { shownName } from '../reading-report.ts';

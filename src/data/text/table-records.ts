@@ -1,9 +1,9 @@
 import { parse } from 'csv-parse/sync';
-import type { Source } from '../../formats/problems.ts';
-import { refuseStrayQuotes } from '../../formats/stray-quotes.ts';
-import { tableMemoryBytes } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
+import type { Source } from '../../util/formats/problems.ts';
+import { refuseStrayQuotes } from '../../util/formats/stray-quotes.ts';
+import { tableMemoryBytes } from '../../util/formats/table-file.ts';
 import type { JsonObject } from '../record-fields.ts';
 import { CHOSEN, fieldsNamed, MESSAGES, NAMES, REFERENCES, TEXT } from './field-names.ts';
 
@@ -98,7 +98,7 @@ export async function workbookRecords(
   maxBytes: number,
   named: readonly string[] = [],
 ): Promise<FileRecords> {
-  const { readSheets } = await import('../../formats/workbook.ts');
+  const { readSheets } = await import('../../util/formats/workbook.ts');
   // Excel shows 15 digits, so that a formula's 0.1 + 0.2 is 0.3.
   const textOf = (cell: string | number): string =>
     typeof cell === 'number'

@@ -1,6 +1,6 @@
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
-import { binaryFormatOf, detectEncoding } from '../../formats/text-encoding.ts';
 import type { HelioError } from '../../util/errors.ts';
+import { binaryFormatOf, detectEncoding } from '../../util/formats/text-encoding.ts';
 import { DataError } from '../data-keys.ts';
 
 /** A UTF-8 file that is read in pieces at arbitrary offsets, so it may be larger than memory. */

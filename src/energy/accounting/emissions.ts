@@ -3,7 +3,7 @@
  * that signal, and location-based otherwise (docs/guides/emissions.md#energy-accounting).
  */
 
-import type { EnergyTotals } from '../../protocol/energy.ts';
+import type { EnergyTotals } from '../../exchange/protocol/energy.ts';
 import type { Origin } from '../figure.ts';
 
 export const EMISSIONS_METHODS = ['marginal', 'location-based'] as const;

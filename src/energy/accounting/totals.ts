@@ -1,4 +1,4 @@
-import type { EnergyTotals } from '../../protocol/energy.ts';
+import type { EnergyTotals } from '../../exchange/protocol/energy.ts';
 import { isRealSignal } from './emissions.ts';
 import { marginalG } from './intensity.ts';
 import { type EnergyInterval, SOURCES, totalOf } from './interval.ts';

@@ -1,4 +1,4 @@
-import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
+import { type ExplainedStatus, explainedStatus, type Reason } from '../../exchange/protocol/status.ts';
 import { clockTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import {

@@ -1,4 +1,4 @@
-import { priceFields, type SiteShare } from '../../protocol/forecast.ts';
+import { priceFields, type SiteShare } from '../../exchange/protocol/forecast.ts';
 import { MAX_POWER_W } from '../home/check.ts';
 import { balanceInto, emptyFlows, emptyStep, type Home } from '../home/index.ts';
 import { HomeAhead } from '../schedule/caused.ts';

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { pricePerKWhSchema } from '../../protocol/forecast.ts';
+import { pricePerKWhSchema } from '../../exchange/protocol/forecast.ts';
 
 /** Schema of the `policy` section of site.yaml: when the machine may train. Optional rules are disabled until set. */
 

@@ -1,4 +1,4 @@
-import type { Reason } from '../../protocol/status.ts';
+import type { Reason } from '../../exchange/protocol/status.ts';
 import { standbyEndMs } from '../schedule/standby.ts';
 import { meanOver, type Series } from '../series.ts';
 import { clockTime, endOf, isWithin, localTime } from './local-time.ts';

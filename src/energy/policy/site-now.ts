@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { GridPlan } from '../../protocol/forecast.ts';
+import type { GridPlan } from '../../exchange/protocol/forecast.ts';
 import type { Home } from '../home/index.ts';
 import type { Band, Series } from '../series.ts';
 

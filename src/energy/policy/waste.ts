@@ -1,4 +1,4 @@
-import type { Reason } from '../../protocol/status.ts';
+import type { Reason } from '../../exchange/protocol/status.ts';
 import { HOUR_MS } from '../series.ts';
 import { clockTime } from './local-time.ts';
 import { meterRule, type Situation, type Stop, watts } from './rules.ts';

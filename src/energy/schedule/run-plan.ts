@@ -1,4 +1,4 @@
-import { type GridPlan, type IslandForecast, MAX_FORECAST_HOURS } from '../../protocol/forecast.ts';
+import { type GridPlan, type IslandForecast, MAX_FORECAST_HOURS } from '../../exchange/protocol/forecast.ts';
 import { LIFECYCLE_G_PER_KWH } from '../accounting/index.ts';
 import { HOUR_MS, seriesOf } from '../series.ts';
 import { planGreedy } from './greedy.ts';

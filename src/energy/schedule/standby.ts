@@ -1,4 +1,4 @@
-import type { GridPlan } from '../../protocol/forecast.ts';
+import type { GridPlan } from '../../exchange/protocol/forecast.ts';
 
 /** When the run's plan next needs an island that it pauses in this hour, even on solar power; otherwise undefined. */
 export function standbyEndMs(plan: GridPlan | undefined, nowMs: number): number | undefined {

@@ -1,4 +1,4 @@
-import type { GridPlan } from '../../protocol/forecast.ts';
+import type { GridPlan } from '../../exchange/protocol/forecast.ts';
 import { balance } from '../home/index.ts';
 import { decide, newMemory, type Policy, type SiteNow } from '../policy/index.ts';
 import { HOUR_MS } from '../series.ts';

@@ -1,5 +1,5 @@
 import { isMap, isNode, parseDocument, type YAMLMap } from 'yaml';
-import { tidyYaml } from '../../formats/yaml-text.ts';
+import { tidyYaml } from '../../util/formats/yaml-text.ts';
 import type { Mode } from '../policy/index.ts';
 
 /** Maps the user-facing mode names to the values in site.yaml. */

@@ -1,5 +1,5 @@
-import { parseYaml } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseYaml } from '../../util/formats/yaml-document.ts';
 import { LocatedError } from '../../util/located-error.ts';
 import { homeOf, reservePercentOf } from './home.ts';
 import { siteExample } from './site-examples.ts';

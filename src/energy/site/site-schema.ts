@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { isTimeZone } from '../../formats/time-zones.ts';
-import { publicProfileSchema } from '../../protocol/public-profile.ts';
+import { publicProfileSchema } from '../../exchange/protocol/public-profile.ts';
+import { isTimeZone } from '../../util/formats/time-zones.ts';
 import { policySchema } from '../policy/policy-schema.ts';
 import { MODULES, MOUNTINGS } from '../sun/system.ts';
 import { gridOperatorSchema } from './grid-operator-schema.ts';

@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { isTimeZone } from '../../formats/time-zones.ts';
-import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
+import { pricePerKWhSchema as price } from '../../exchange/protocol/forecast.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { isTimeZone } from '../../util/formats/time-zones.ts';
 import { MIDAS_REGIONS } from '../grid/regions.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';

@@ -1,5 +1,5 @@
-import type { RawTable } from '../../formats/raw-table.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { RawTable } from '../../util/formats/raw-table.ts';
 import type { Origin } from '../figure.ts';
 import { syntheticGrid } from '../grid/synthetic.ts';
 import { priceSeries } from '../grid/tariff.ts';

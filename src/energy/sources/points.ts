@@ -1,4 +1,4 @@
-import { MAX_PRICE_PER_KWH } from '../../protocol/forecast.ts';
+import { MAX_PRICE_PER_KWH } from '../../exchange/protocol/forecast.ts';
 import type { Origin } from '../figure.ts';
 import type { Series } from '../series.ts';
 

@@ -1,7 +1,13 @@
-import { type DateOrder, type DateTime, dateOrderOf, evidentDateOrder, parseDateTime } from '../../formats/dates.ts';
-import { counted, quoted, type Source } from '../../formats/problems.ts';
-import { type InstantsOf, instantsIn } from '../../formats/time-zones.ts';
 import { HelioError } from '../../util/errors.ts';
+import {
+  type DateOrder,
+  type DateTime,
+  dateOrderOf,
+  evidentDateOrder,
+  parseDateTime,
+} from '../../util/formats/dates.ts';
+import { counted, quoted, type Source } from '../../util/formats/problems.ts';
+import { type InstantsOf, instantsIn } from '../../util/formats/time-zones.ts';
 import type { TimeColumn } from './time-column.ts';
 
 /** Turns the times of an energy series into instants: order of day and month, time zone, daylight saving. */

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { z } from 'zod';
-import { decodeText } from '../../formats/text-encoding.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { decodeText } from '../../util/formats/text-encoding.ts';
 import { withoutSecrets } from '../../util/secret-text.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';

@@ -1,13 +1,13 @@
 import { readFileSync, statSync } from 'node:fs';
-import { findColumn } from '../../formats/cells.ts';
-import type { DateOrder } from '../../formats/dates.ts';
-import { parseJsonTable } from '../../formats/json-table.ts';
-import { type DecimalMark, parseNumbers } from '../../formats/numbers.ts';
-import { counted, quoted, type Source, unreadable } from '../../formats/problems.ts';
-import { columnCells, type RawTable } from '../../formats/raw-table.ts';
-import { readTableFile, readTableFileSync } from '../../formats/table-file.ts';
-import { decodeText } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
+import { findColumn } from '../../util/formats/cells.ts';
+import type { DateOrder } from '../../util/formats/dates.ts';
+import { parseJsonTable } from '../../util/formats/json-table.ts';
+import { type DecimalMark, parseNumbers } from '../../util/formats/numbers.ts';
+import { counted, quoted, type Source, unreadable } from '../../util/formats/problems.ts';
+import { columnCells, type RawTable } from '../../util/formats/raw-table.ts';
+import { readTableFile, readTableFileSync } from '../../util/formats/table-file.ts';
+import { decodeText } from '../../util/formats/text-encoding.ts';
 import { type RowTime, rowTimes } from './row-times.ts';
 import { findTimeColumn } from './time-column.ts';
 

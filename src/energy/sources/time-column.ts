@@ -1,8 +1,8 @@
-import { type Cell, findColumn, foldName, isMissingNumber, normalizeText } from '../../formats/cells.ts';
-import { isDate, parseDateTime, SPREADSHEET_DAYS } from '../../formats/dates.ts';
-import { counted } from '../../formats/problems.ts';
-import { columnCells, type RawTable } from '../../formats/raw-table.ts';
-import { fixedZone, isTimeZone, zoneNamedIn } from '../../formats/time-zones.ts';
+import { type Cell, findColumn, foldName, isMissingNumber, normalizeText } from '../../util/formats/cells.ts';
+import { isDate, parseDateTime, SPREADSHEET_DAYS } from '../../util/formats/dates.ts';
+import { counted } from '../../util/formats/problems.ts';
+import { columnCells, type RawTable } from '../../util/formats/raw-table.ts';
+import { fixedZone, isTimeZone, zoneNamedIn } from '../../util/formats/time-zones.ts';
 
 /** Finds the times in the table of an energy series, and rewrites each as text that `parseDateTime` reads. */
 

@@ -1,9 +1,9 @@
 /** The routes of a community server, and their handlers. */
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import { linkSchema } from '../../api-schemas/access.ts';
-import * as schemas from '../../api-schemas/community.ts';
-import { json } from '../../net/openapi.ts';
+import { linkSchema } from '../../api/schemas/access.ts';
+import * as schemas from '../../api/schemas/community.ts';
+import { json } from '../../exchange/net/openapi.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Community } from '../community/community.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, tenantOf } from './context.ts';

@@ -1,10 +1,10 @@
 import type { IncomingMessage } from 'node:http';
 import type { OpenAPIHono } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import type { Session } from '../../api-schemas/access.ts';
+import type { Session } from '../../api/schemas/access.ts';
+import { noSuchRunError, type RunSource, type Runs } from '../../coordinator/run/views/run-source.ts';
+import type { KnownNames } from '../../exchange/net/origin-check.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import type { KnownNames } from '../../net/origin-check.ts';
-import { noSuchRunError, type RunSource, type Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Grants } from '../auth/grants.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';

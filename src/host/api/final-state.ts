@@ -1,7 +1,7 @@
-import { eventsOf } from '../../run/views/events.ts';
-import { sitesOf } from '../../run/views/islands.ts';
-import type { Runs } from '../../run/views/run-source.ts';
-import { collectResponses } from '../../run/views/write-report.ts';
+import { eventsOf } from '../../coordinator/run/views/events.ts';
+import { sitesOf } from '../../coordinator/run/views/islands.ts';
+import type { Runs } from '../../coordinator/run/views/run-source.ts';
+import { collectResponses } from '../../coordinator/run/views/write-report.ts';
 import { maySee, maySeeQuality, type Visitor } from '../auth/visitor.ts';
 import { inferenceOf } from '../inference/run-model.ts';
 

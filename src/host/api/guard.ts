@@ -1,11 +1,11 @@
 import type { IncomingMessage } from 'node:http';
 import type { Context, MiddlewareHandler } from 'hono';
-import { MAX_CLASS_LIST_BYTES } from '../../api-schemas/people-text.ts';
-import { MAX_TABLE_BYTES } from '../../api-schemas/table-limits.ts';
-import { rateLimitKey } from '../../net/address.ts';
-import { type Rate, RateByAddress } from '../../net/limits.ts';
-import { checkOrigin, type KnownNames } from '../../net/origin-check.ts';
-import { addressOfRequest, isProxied } from '../../net/request-address.ts';
+import { MAX_CLASS_LIST_BYTES } from '../../api/schemas/people-text.ts';
+import { MAX_TABLE_BYTES } from '../../api/schemas/table-limits.ts';
+import { rateLimitKey } from '../../exchange/net/address.ts';
+import { type Rate, RateByAddress } from '../../exchange/net/limits.ts';
+import { checkOrigin, type KnownNames } from '../../exchange/net/origin-check.ts';
+import { addressOfRequest, isProxied } from '../../exchange/net/request-address.ts';
 import { excessOf, type JsonLimits, REQUEST_LIMITS, SHORT_JSON_CHARS } from '../../util/bounded-json.ts';
 import { problem } from './problem.ts';
 

@@ -14,9 +14,9 @@ import {
   predictionSchema,
   type TablePrediction,
   tablePredictionSchema,
-} from '../../api-schemas/inference.ts';
-import { json } from '../../net/openapi.ts';
-import type { RunSource, Runs } from '../../run/views/run-source.ts';
+} from '../../api/schemas/inference.ts';
+import type { RunSource, Runs } from '../../coordinator/run/views/run-source.ts';
+import { json } from '../../exchange/net/openapi.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type ModelRunner, type TaskRunner, TooManyRequests } from '../inference/model-runner.ts';
 import { baseWeights, inferenceOf, inputOf, requireTrained, trainedWeights } from '../inference/run-model.ts';

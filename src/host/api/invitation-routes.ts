@@ -1,7 +1,7 @@
 /** The routes of a machine invitation's page. They need no token, and none of them uses the invitation. */
 import { createRoute, z } from '@hono/zod-openapi';
-import { archiveSchema } from '../../api-schemas/archives.ts';
-import { invitationCodeSchema, invitationStateSchema } from '../../api-schemas/machines.ts';
+import { archiveSchema } from '../../api/schemas/archives.ts';
+import { invitationCodeSchema, invitationStateSchema } from '../../api/schemas/machines.ts';
 import type { Community } from '../community/community.ts';
 import type { VisitorDownloads } from '../public/visitor-downloads.ts';
 import { post } from './community-routes.ts';

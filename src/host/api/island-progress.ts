@@ -1,7 +1,7 @@
-import type { Offer } from '../../api-schemas/access.ts';
-import { lastKnown, memoized } from '../../run/views/memoize.ts';
-import { lineOf } from '../../run/views/overview.ts';
-import type { RunSource } from '../../run/views/run-source.ts';
+import type { Offer } from '../../api/schemas/access.ts';
+import { lastKnown, memoized } from '../../coordinator/run/views/memoize.ts';
+import { lineOf } from '../../coordinator/run/views/overview.ts';
+import type { RunSource } from '../../coordinator/run/views/run-source.ts';
 
 /** Browsers choose a random name, so an invited visitor cannot ask about another island. */
 const BROWSER_NAME = /^browser-[a-z0-9]{6}$/;

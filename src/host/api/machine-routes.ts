@@ -1,8 +1,8 @@
 /** The routes about a community server's machines. `addCommunityRoutes` confines `/v1/operator/*` to operators. */
 import { createRoute, z } from '@hono/zod-openapi';
-import * as schemas from '../../api-schemas/machines.ts';
+import * as schemas from '../../api/schemas/machines.ts';
+import { isLoopback } from '../../exchange/net/address.ts';
 import { machineInvitationLink } from '../../market/agents/machine-link.ts';
-import { isLoopback } from '../../net/address.ts';
 import type { Community } from '../community/community.ts';
 import { callerOf, created, post, remove } from './community-routes.ts';
 import type { Api, ApiOptions } from './context.ts';

@@ -1,12 +1,12 @@
 import type { Context } from 'hono';
+import { memoized } from '../../coordinator/run/views/memoize.ts';
+import { addressOfRequest } from '../../exchange/net/request-address.ts';
 import { isAdmitted } from '../../market/core/matching/trust.ts';
 import { readerOf } from '../../market/core/message.ts';
 import { OPERATOR_COMMANDS } from '../../market/core/model/commands.ts';
 import { dialBack } from '../../market/server/dial-back.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { offersOf, operatorQueueOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
-import { addressOfRequest } from '../../net/request-address.ts';
-import { memoized } from '../../run/views/memoize.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
 import { addressOf, incomingOf, socketOf } from './guard.ts';
 import { MARKET_ROUTES } from './market-routes.ts';

@@ -1,6 +1,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
-import { jobEmissionsSchema } from '../../api-schemas/emissions.ts';
-import { gridRatesQuerySchema, gridRatesSchema } from '../../api-schemas/grid-rates.ts';
+import { jobEmissionsSchema } from '../../api/schemas/emissions.ts';
+import { gridRatesQuerySchema, gridRatesSchema } from '../../api/schemas/grid-rates.ts';
+import { json } from '../../exchange/net/openapi.ts';
 import { messageSchema } from '../../market/core/message.ts';
 import { commandSchema } from '../../market/core/model/commands.ts';
 import { idSchema, orderRequirementsSchema } from '../../market/core/model/terms.ts';
@@ -20,7 +21,6 @@ import {
   statementSchema,
   windowsSchema,
 } from '../../market/server/schema.ts';
-import { json } from '../../net/openapi.ts';
 import { body, ERROR_RESPONSES, get } from './routes.ts';
 
 /**

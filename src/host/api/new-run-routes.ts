@@ -4,10 +4,10 @@ import { Readable } from 'node:stream';
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context, MiddlewareHandler } from 'hono';
 import { stream } from 'hono/streaming';
-import { submissionSchema } from '../../api-schemas/commands.ts';
-import { MAX_PART_BYTES } from '../../api-schemas/upload-parts.ts';
+import { submissionSchema } from '../../api/schemas/commands.ts';
+import { MAX_PART_BYTES } from '../../api/schemas/upload-parts.ts';
+import { json } from '../../exchange/net/openapi.ts';
 import { quoteRequestSchema, quoteSchema } from '../../market/server/schema.ts';
-import { json } from '../../net/openapi.ts';
 import { HelioError } from '../../util/errors.ts';
 import {
   accountSchema,

@@ -1,7 +1,7 @@
 /** The routes with which the operator of a community server looks after its storage. */
 
 import { createRoute } from '@hono/zod-openapi';
-import { diskReportSchema, takenSnapshotSchema } from '../../api-schemas/operations.ts';
+import { diskReportSchema, takenSnapshotSchema } from '../../api/schemas/operations.ts';
 import type { Community } from '../community/community.ts';
 import { post } from './community-routes.ts';
 import type { Api } from './context.ts';

@@ -1,11 +1,11 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
-import { attachmentNamed } from '../../api-schemas/download-name.ts';
-import { RUN_STATES } from '../../api-schemas/runs.ts';
-import { eventFileOf } from '../../run/trackers/trackers.ts';
-import { memoized } from '../../run/views/memoize.ts';
-import type { Runs } from '../../run/views/run-source.ts';
+import { attachmentNamed } from '../../api/schemas/download-name.ts';
+import { RUN_STATES } from '../../api/schemas/runs.ts';
+import { eventFileOf } from '../../coordinator/run/trackers/trackers.ts';
+import { memoized } from '../../coordinator/run/views/memoize.ts';
+import type { Runs } from '../../coordinator/run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
 import { ModelRunner } from '../inference/model-runner.ts';
 import { type Api, type ApiOptions, requestedRun } from './context.ts';

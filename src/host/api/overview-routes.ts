@@ -1,7 +1,7 @@
 /** The routes of the operator's start page and queue. `community-routes.ts` refuses other visitors. */
 import { createRoute, z } from '@hono/zod-openapi';
-import { attentionSchema, type QueueEntry, queueEntrySchema } from '../../api-schemas/administration.ts';
-import type { MachineList } from '../../api-schemas/machines.ts';
+import { attentionSchema, type QueueEntry, queueEntrySchema } from '../../api/schemas/administration.ts';
+import type { MachineList } from '../../api/schemas/machines.ts';
 import { operatorQueueOf } from '../../market/server/views.ts';
 import { diskSpaceOf } from '../../util/disk-space.ts';
 import { attentionOf, isStuck } from '../community/attention.ts';

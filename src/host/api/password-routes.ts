@@ -1,9 +1,9 @@
 /** The operator's own sign-in on a community server. Every host answers these routes, also while there is no primary. */
 import { createRoute } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import { sessionSchema } from '../../api-schemas/access.ts';
-import { newPasswordSchema, passwordSchema, passwordStateSchema } from '../../api-schemas/administration.ts';
-import { type Rate, RateByAddress } from '../../net/limits.ts';
+import { sessionSchema } from '../../api/schemas/access.ts';
+import { newPasswordSchema, passwordSchema, passwordStateSchema } from '../../api/schemas/administration.ts';
+import { type Rate, RateByAddress } from '../../exchange/net/limits.ts';
 import type { Community } from '../community/community.ts';
 import { OPERATOR } from '../community/tenants.ts';
 import { post, remove } from './community-routes.ts';

@@ -1,7 +1,7 @@
 /** The operator's routes for tenants' accounts. `community-routes.ts` refuses other visitors. */
 import { createRoute, z } from '@hono/zod-openapi';
-import * as administration from '../../api-schemas/administration.ts';
-import * as schemas from '../../api-schemas/community.ts';
+import * as administration from '../../api/schemas/administration.ts';
+import * as schemas from '../../api/schemas/community.ts';
 import { inTurn } from '../community/background.ts';
 import type { Community } from '../community/community.ts';
 import type { Tenant } from '../community/tenants.ts';

@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
-import type { Problem } from '../../api-schemas/access.ts';
+import type { Problem } from '../../api/schemas/access.ts';
 import { StoreClosedError } from '../../coordinator/store/database.ts';
 import type { ErrorCode, HelioError } from '../../util/errors.ts';
 import { TooManyRequests } from '../inference/model-runner.ts';

@@ -3,9 +3,9 @@
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import { publicRunSchema } from '../../api-schemas/public-run.ts';
-import { json } from '../../net/openapi.ts';
-import { isProxied } from '../../net/request-address.ts';
+import { publicRunSchema } from '../../api/schemas/public-run.ts';
+import { json } from '../../exchange/net/openapi.ts';
+import { isProxied } from '../../exchange/net/request-address.ts';
 import { PublicRuns, VIEW_CACHE_MS } from '../public/public-runs.ts';
 import { VisitorDownloads } from '../public/visitor-downloads.ts';
 import type { Api, ApiOptions, RequestProxy } from './context.ts';

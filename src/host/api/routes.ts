@@ -7,16 +7,16 @@ import {
   openSchema,
   problemSchema,
   sessionSchema,
-} from '../../api-schemas/access.ts';
-import { commandSchema, submissionSchema, submittedSchema } from '../../api-schemas/commands.ts';
+} from '../../api/schemas/access.ts';
+import { commandSchema, submissionSchema, submittedSchema } from '../../api/schemas/commands.ts';
 import {
   checkpointSchema,
   curveSchema,
   energyCurveSchema,
   eventsSchema,
   timelineSchema,
-} from '../../api-schemas/history.ts';
-import { COMPANION_FORMATS, DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
+} from '../../api/schemas/history.ts';
+import { COMPANION_FORMATS, DOWNLOAD_FORMATS } from '../../api/schemas/inference.ts';
 import {
   ISLAND_SORTS,
   islandDetailSchema,
@@ -25,14 +25,14 @@ import {
   placesSchema,
   replaySchema,
   sitesSchema,
-} from '../../api-schemas/islands.ts';
-import { runQualitySchema } from '../../api-schemas/quality.ts';
-import { rlViewSchema } from '../../api-schemas/rl.ts';
-import { runLineSchema, runSchema, streamSchema } from '../../api-schemas/runs.ts';
+} from '../../api/schemas/islands.ts';
+import { runQualitySchema } from '../../api/schemas/quality.ts';
+import { rlViewSchema } from '../../api/schemas/rl.ts';
+import { runLineSchema, runSchema, streamSchema } from '../../api/schemas/runs.ts';
 import { RECORD_KINDS } from '../../coordinator/store/series.ts';
+import { json } from '../../exchange/net/openapi.ts';
+import { MAX_INVITATION_CHARS } from '../../exchange/protocol/invitation.ts';
 import { rentalSchema, runVerificationSchema } from '../../market/server/schema.ts';
-import { json } from '../../net/openapi.ts';
-import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 
 /** OpenAPI definitions of the host's routes: parameters, responses and errors. */
 

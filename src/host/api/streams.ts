@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from 'hono';
-import type { Run, RunLine } from '../../api-schemas/runs.ts';
-import { runOf } from '../../run/views/overview.ts';
-import type { Runs } from '../../run/views/run-source.ts';
+import type { Run, RunLine } from '../../api/schemas/runs.ts';
+import { runOf } from '../../coordinator/run/views/overview.ts';
+import type { Runs } from '../../coordinator/run/views/run-source.ts';
 import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';
 import type { ServerPaths } from '../community/tenant-errors.ts';
 import { finalResponses } from './final-state.ts';

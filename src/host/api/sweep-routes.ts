@@ -1,7 +1,7 @@
 /** The routes of hyperparameter sweeps on a community server. Each trial is also a job under /v1/jobs. */
 import { createRoute, z } from '@hono/zod-openapi';
-import { jobRequestSchema } from '../../api-schemas/community.ts';
-import { sweepCurvesSchema, sweepListSchema, sweepViewSchema } from '../../api-schemas/sweeps.ts';
+import { jobRequestSchema } from '../../api/schemas/community.ts';
+import { sweepCurvesSchema, sweepListSchema, sweepViewSchema } from '../../api/schemas/sweeps.ts';
 import type { Community } from '../community/community.ts';
 import { blameRunFile, callerOf, created, post, remove } from './community-routes.ts';
 import { type Api, tenantOf } from './context.ts';

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
-import { isProxied } from '../../net/request-address.ts';
-import { noSuchRunError } from '../../run/views/run-source.ts';
+import { noSuchRunError } from '../../coordinator/run/views/run-source.ts';
+import { isProxied } from '../../exchange/net/request-address.ts';
 import { tenantRefusal } from '../auth/tenant-access.ts';
 import type { Community } from '../community/community.ts';
 import { OPERATOR } from '../community/tenants.ts';

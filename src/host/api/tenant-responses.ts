@@ -1,6 +1,6 @@
 /** Applies `community/tenant-errors.ts` to every response, so that no route can forget it. */
 import type { Context, MiddlewareHandler } from 'hono';
-import type { Problem } from '../../api-schemas/access.ts';
+import type { Problem } from '../../api/schemas/access.ts';
 import { HelioError } from '../../util/errors.ts';
 import {
   forTenant,

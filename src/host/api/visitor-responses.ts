@@ -3,7 +3,7 @@
 import type { ServerResponse } from 'node:http';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import type { Context } from 'hono';
-import { attachmentNamed } from '../../api-schemas/download-name.ts';
+import { attachmentNamed } from '../../api/schemas/download-name.ts';
 import { answerRange } from '../downloads/tar-archive.ts';
 import type { VisitorDownloads } from '../public/visitor-downloads.ts';
 import { addressOf, incomingOf } from './guard.ts';

@@ -2,12 +2,12 @@ import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { chmodSync, existsSync, readdirSync, rmSync, unlinkSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { roleSchema } from '../../api-schemas/access.ts';
-import { hostFolder } from '../../listener/host-address.ts';
+import { roleSchema } from '../../api/schemas/access.ts';
 import { withReserve } from '../../util/disk-reserve.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { readRebuildable, withoutRepeats } from '../../util/json-file.ts';
+import { hostFolder } from '../listener/host-address.ts';
 
 /**
  * Access grants, stored as one file each in `runs/.host/`. Write access to that folder amounts to owning the host, so

@@ -1,6 +1,6 @@
-import type { Role } from '../../api-schemas/access.ts';
-import type { RunCommand } from '../../api-schemas/commands.ts';
-import type { Run } from '../../api-schemas/runs.ts';
+import type { Role } from '../../api/schemas/access.ts';
+import type { RunCommand } from '../../api/schemas/commands.ts';
+import type { Run } from '../../api/schemas/runs.ts';
 
 export interface Visitor {
   readonly role: Role | 'tenant';

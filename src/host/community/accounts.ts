@@ -1,11 +1,11 @@
-import type { ClassListImport, ClassListRequest, ImportedRow } from '../../api-schemas/administration.ts';
+import type { ClassListImport, ClassListRequest, ImportedRow } from '../../api/schemas/administration.ts';
 import {
   type Quotas,
   type TenantAccount,
   type TenantChange,
   type TenantInvitation,
   tenantNameSchema,
-} from '../../api-schemas/community.ts';
+} from '../../api/schemas/community.ts';
 import { parseCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -10,14 +10,14 @@
  * approval again, and the islands of the operator's own runs need new invitations.
  */
 
+import { findingsIn, writeFindings } from '../../coordinator/run/verification/findings-file.ts';
+import { settle } from '../../coordinator/run/verification/steps/step-account.ts';
+import { issuedIn, recordRevoked, refuseUnrecorded } from '../../coordinator/run-folder/invitations-file.ts';
+import { nameIn } from '../../coordinator/run-folder/run-identity.ts';
+import type { Receipt } from '../../exchange/protocol/receipts.ts';
 import { closeDeployment } from '../../market/core/handlers/closing.ts';
 import { withdrawApprovals } from '../../market/core/handlers/enrollment.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import type { Receipt } from '../../protocol/receipts.ts';
-import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
-import { settle } from '../../run/verification/steps/step-account.ts';
-import { issuedIn, recordRevoked, refuseUnrecorded } from '../../run-folder/invitations-file.ts';
-import { nameIn } from '../../run-folder/run-identity.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import type { OwnedRun } from '../failover/owned-run.ts';
 import type { SqlQuery } from '../failover/tables.ts';

@@ -1,8 +1,8 @@
 /** Lists the problems that need the operator's attention. Pure; `../api/overview-routes.ts` gathers the facts. */
-import type { Attention, AttentionItem, QueueEntry } from '../../api-schemas/administration.ts';
-import type { HostedJob } from '../../api-schemas/community.ts';
-import { OPEN_SERVER_TEXT } from '../../api-schemas/machine-text.ts';
-import type { MachineList } from '../../api-schemas/machines.ts';
+import type { Attention, AttentionItem, QueueEntry } from '../../api/schemas/administration.ts';
+import type { HostedJob } from '../../api/schemas/community.ts';
+import { OPEN_SERVER_TEXT } from '../../api/schemas/machine-text.ts';
+import type { MachineList } from '../../api/schemas/machines.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { OperatorQueue } from '../../market/server/schema.ts';
 import type { DiskSpace } from '../../util/disk-space.ts';

@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto';
-import type { CreditEntry } from '../../api-schemas/administration.ts';
-import type { TenantChange } from '../../api-schemas/community.ts';
+import type { CreditEntry } from '../../api/schemas/administration.ts';
+import type { TenantChange } from '../../api/schemas/community.ts';
+import { newIdentity } from '../../exchange/protocol/identity.ts';
 import { fundsOf, OUTSIDE } from '../../market/core/ledger/accounts.ts';
 import { accountOf, availableMicro } from '../../market/core/ledger/ledger.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import { newIdentity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { displayNameOf } from '../user-input/person-names.ts';
 import { setOnce } from './database.ts';

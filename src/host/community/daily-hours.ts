@@ -1,5 +1,5 @@
-import { type InstantsOf, instantsIn } from '../../formats/time-zones.ts';
 import type { Hours } from '../../market/core/model/terms.ts';
+import { type InstantsOf, instantsIn } from '../../util/formats/time-zones.ts';
 import type { JobRecord } from './job-record.ts';
 
 const DAY_S = 86_400;

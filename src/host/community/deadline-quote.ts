@@ -1,5 +1,5 @@
-import type { JobQuote } from '../../api-schemas/community.ts';
-import { MAX_DEADLINE_S } from '../../api-schemas/community.ts';
+import type { JobQuote } from '../../api/schemas/community.ts';
+import { MAX_DEADLINE_S } from '../../api/schemas/community.ts';
 import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/index.ts';
 import { HOUR_S, meanRate, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { TUNING } from '../../energy/queue/place-jobs.ts';

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { DiskReport } from '../../api-schemas/operations.ts';
+import type { DiskReport } from '../../api/schemas/operations.ts';
 import { fillReserve } from '../../util/disk-reserve.ts';
 import { type DiskSpace, diskSpaceOf, folderBytes } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';

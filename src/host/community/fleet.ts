@@ -1,12 +1,12 @@
 import { DAY_HOURS, EmissionsHistory, HOUR_S, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { RecentLoad } from '../../energy/queue/recent-load.ts';
 import { type Fit, type Machine, SLEEP_POLL_S } from '../../energy/queue/supply.ts';
+import type { Preference } from '../../exchange/protocol/run-file/market.ts';
 import { HEADROOMS, MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
 import { reliabilityOf } from '../../market/core/matching/reputation.ts';
 import { fittingIn, screen, workPriceMicro } from '../../market/core/matching/screen.ts';
 import type { Lease, Market, Offer } from '../../market/core/model/state.ts';
 import { type OrderRequirements, speedFor, type Window } from '../../market/core/model/terms.ts';
-import type { Preference } from '../../protocol/run-file/market.ts';
 import { ALWAYS } from './daily-hours.ts';
 import { type CurrentSample, correctionOf, forOffer, withSamples } from './measured-speeds.ts';
 import { signalOf } from './offer-signal.ts';

@@ -7,8 +7,8 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import type { GridRates, GridRatesQuery } from '../../api-schemas/grid-rates.ts';
-import { readSource } from '../../config/source-file.ts';
+import type { GridRates, GridRatesQuery } from '../../api/schemas/grid-rates.ts';
+import { readSource } from '../../coordinator/config/source-file.ts';
 import { MIDAS_REGIONS, regionAt } from '../../energy/grid/regions.ts';
 import { HOUR_MS } from '../../energy/series.ts';
 import {
@@ -20,9 +20,9 @@ import {
 import type { SourceDeps } from '../../energy/sources/feed.ts';
 import { type ServiceConfig, serviceIntensity } from '../../energy/sources/index.ts';
 import { secret, zoneLookupOf } from '../../energy/sources/services.ts';
-import { parseYaml } from '../../formats/yaml-document.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseYaml } from '../../util/formats/yaml-document.ts';
 
 const gridSourcesSchema = z.strictObject({
   sources: z

@@ -1,7 +1,7 @@
-import { MergedSteps } from '../../api-schemas/progress.ts';
-import { describeRecord } from '../../report/describe-record.ts';
-import { machineOf } from '../../report/machine-work.ts';
-import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import { MergedSteps } from '../../api/schemas/progress.ts';
+import { describeRecord } from '../../coordinator/report/describe-record.ts';
+import { machineOf } from '../../coordinator/report/machine-work.ts';
+import type { LiveRecord, ServeLine } from '../../coordinator/report/records.ts';
 import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';
 import { type MachineNames, renamedIsland } from './machine-names.ts';

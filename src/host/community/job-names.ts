@@ -1,10 +1,10 @@
 /** Where a job's name stands for its ID: in its run, as a model, and on the machines that train it. */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { JobEmissions } from '../../api-schemas/emissions.ts';
+import type { JobEmissions } from '../../api/schemas/emissions.ts';
+import { nameIn } from '../../coordinator/run-folder/run-identity.ts';
+import { readTitle, writeTitle } from '../../coordinator/run-folder/title-file.ts';
 import type { JobTitles, LeaseView } from '../../market/server/schema.ts';
-import { nameIn } from '../../run-folder/run-identity.ts';
-import { readTitle, writeTitle } from '../../run-folder/title-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';

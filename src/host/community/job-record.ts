@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto';
-import type { FINAL_JOB_STATES, HostedJob } from '../../api-schemas/community.ts';
-import { shortfallText } from '../../api-schemas/work-text.ts';
-import type { Sharing } from '../../config/submitted-run.ts';
+import type { FINAL_JOB_STATES, HostedJob } from '../../api/schemas/community.ts';
+import { shortfallText } from '../../api/schemas/work-text.ts';
+import type { Sharing } from '../../coordinator/config/submitted-run.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
+import type { MarketRequirements } from '../../exchange/protocol/run-file/market.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import type { OrderRequirements } from '../../market/core/model/terms.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { MarketRequirements } from '../../protocol/run-file/market.ts';
-import type { ExplainedStatus } from '../../protocol/status.ts';
 import { isDiskFull } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { jobPrefixOf } from '../auth/visitor.ts';

@@ -1,12 +1,12 @@
 /** A job's run on its host: how it is submitted and resumed, and what the job's row shows of it. */
 
-import { storedJobOf, storeJob } from '../../config/run-file.ts';
-import type { Submission } from '../../config/submitted-run.ts';
+import { storedJobOf, storeJob } from '../../coordinator/config/run-file.ts';
+import type { Submission } from '../../coordinator/config/submitted-run.ts';
+import { findingsIn, writeFindings } from '../../coordinator/run/verification/findings-file.ts';
+import type { RunSource } from '../../coordinator/run/views/run-source.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { qualityOfTotal } from '../../energy/figure.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
-import type { RunSource } from '../../run/views/run-source.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import type { HelioError } from '../../util/errors.ts';
 import { type JobRecord, type Progress, sharingOf } from './job-record.ts';
 import type { Services } from './services.ts';

@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
-import type { ServeLine } from '../../report/records.ts';
-import { AlreadyFinished } from '../../run/lifecycle/load-state.ts';
-import { coordinatorOf } from '../../run/market/rental.ts';
-import type { RunSource } from '../../run/views/run-source.ts';
-import { writeReport } from '../../run/views/write-report.ts';
-import { writeComparison } from '../../run-folder/comparison-file.ts';
+import type { ServeLine } from '../../coordinator/report/records.ts';
+import { AlreadyFinished } from '../../coordinator/run/lifecycle/load-state.ts';
+import { coordinatorOf } from '../../coordinator/run/market/rental.ts';
+import type { RunSource } from '../../coordinator/run/views/run-source.ts';
+import { writeReport } from '../../coordinator/run/views/write-report.ts';
+import { writeComparison } from '../../coordinator/run-folder/comparison-file.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { lossFigure } from '../../util/format.ts';

@@ -1,6 +1,6 @@
+import { Rental } from '../../coordinator/run/market/rental.ts';
+import { identityFromPem } from '../../exchange/protocol/identity.ts';
 import { closeDeployments } from '../../market/agents/tenant/settlement.ts';
-import { identityFromPem } from '../../protocol/identity.ts';
-import { Rental } from '../../run/market/rental.ts';
 import type { OrderOptions } from './job-order.ts';
 import type { JobRecord } from './job-record.ts';
 

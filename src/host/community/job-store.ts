@@ -1,6 +1,6 @@
-import type { JobEvent, JobEvents } from '../../api-schemas/community.ts';
+import type { JobEvent, JobEvents } from '../../api/schemas/community.ts';
 import type { Row } from '../../coordinator/store/database.ts';
-import { MAX_TRIALS } from '../../protocol/run-file/sweep.ts';
+import { MAX_TRIALS } from '../../exchange/protocol/run-file/sweep.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { SqlQuery } from '../failover/tables.ts';

@@ -6,9 +6,9 @@ import {
   type JobList,
   type JobRequest,
   MAX_DEADLINE_S,
-} from '../../api-schemas/community.ts';
+} from '../../api/schemas/community.ts';
+import { newIdentity } from '../../exchange/protocol/identity.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
-import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { displayNameOf } from '../user-input/person-names.ts';

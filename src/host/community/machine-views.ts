@@ -1,6 +1,6 @@
 /** The market's machine registry as the API shows it. */
 
-import type { JobMachines, MachineList, MachineView } from '../../api-schemas/machines.ts';
+import type { JobMachines, MachineList, MachineView } from '../../api/schemas/machines.ts';
 import { enrollmentOf } from '../../market/core/handlers/enrollment.ts';
 import { hasLeaseHistory, reliabilityOf } from '../../market/core/matching/reputation.ts';
 import { isAdmitted, machineNameOf, providerModeOf } from '../../market/core/matching/trust.ts';

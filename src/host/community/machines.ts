@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
+import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api/schemas/machine-text.ts';
 import type {
   InvitationState,
   JobMachines,
@@ -8,7 +8,9 @@ import type {
   MachineInvitationView,
   MachineList,
   MachineView,
-} from '../../api-schemas/machines.ts';
+} from '../../api/schemas/machines.ts';
+import type { RunSource } from '../../coordinator/run/views/run-source.ts';
+import { nameIn } from '../../coordinator/run-folder/run-identity.ts';
 import type { MarketContext } from '../../market/core/handlers/context.ts';
 import {
   addGroup,
@@ -25,8 +27,6 @@ import {
 import { providerModeOf, requireRestriction } from '../../market/core/matching/trust.ts';
 import type { ProviderMode } from '../../market/core/model/machines.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import type { RunSource } from '../../run/views/run-source.ts';
-import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { displayNameOf } from '../user-input/person-names.ts';

@@ -1,7 +1,7 @@
 /** Prometheus metrics of a community server. No label names a tenant, a job or a machine. */
 
 import { Gauge, Registry } from 'prom-client';
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { viewOf } from './job-record.ts';
 import type { Machines } from './machines.ts';
 import type { Scheduler } from './scheduler.ts';

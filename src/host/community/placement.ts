@@ -1,4 +1,4 @@
-import { WAITING_TEXT } from '../../api-schemas/quote-text.ts';
+import { WAITING_TEXT } from '../../api/schemas/quote-text.ts';
 import type { Emissions } from '../../energy/accounting/emissions.ts';
 import { type Comparison, comparisonOf, type Footprint } from '../../energy/queue/footprint.ts';
 import type { Decision, Reason } from '../../energy/queue/place-jobs.ts';

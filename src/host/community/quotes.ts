@@ -1,5 +1,5 @@
-import type { JobQuote, JobQuoteRequest } from '../../api-schemas/community.ts';
-import { quotedVerification } from '../../api-schemas/quote-text.ts';
+import type { JobQuote, JobQuoteRequest } from '../../api/schemas/community.ts';
+import { quotedVerification } from '../../api/schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import { STREAMING_NOTE, streamsBase } from '../../market/core/model/gpu-plans.ts';

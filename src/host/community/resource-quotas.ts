@@ -1,7 +1,7 @@
 /** A tenant's quotas for results and memory. They are checked before a job starts, so they never end one. */
 
-import type { Quotas } from '../../api-schemas/community.ts';
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { Quotas } from '../../api/schemas/community.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';

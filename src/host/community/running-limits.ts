@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import type { Supply } from './fleet.ts';
 import { type JobRecord, statusOf } from './job-record.ts';
 import { type QueueState, requirementsOf, tokensLeftOf } from './queue.ts';

@@ -1,8 +1,8 @@
+import { unverifiedError } from '../../coordinator/run/market/verification-summary.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { physicalMemoryBytes } from '../../ml/engine/machine-memory.ts';
-import type { ExplainedStatus } from '../../protocol/status.ts';
-import { unverifiedError } from '../../run/market/verification-summary.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { KeyedQueue, Ticker } from './background.ts';

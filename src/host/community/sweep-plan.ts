@@ -1,5 +1,5 @@
-import { totalEpsilonText } from '../../api-schemas/sweeps.ts';
-import { trialError } from '../../config/sweep.ts';
+import { totalEpsilonText } from '../../api/schemas/sweeps.ts';
+import { trialError } from '../../coordinator/config/sweep.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
 import type { TenantWorkspace } from './tenant-files.ts';

@@ -1,9 +1,9 @@
-import type { JobRequest } from '../../api-schemas/community.ts';
-import type { Sweep, SweepCurves, SweepList, SweepTrial } from '../../api-schemas/sweeps.ts';
-import { trialError } from '../../config/sweep.ts';
+import type { JobRequest } from '../../api/schemas/community.ts';
+import type { Sweep, SweepCurves, SweepList, SweepTrial } from '../../api/schemas/sweeps.ts';
+import { trialError } from '../../coordinator/config/sweep.ts';
 import { totalEmissions } from '../../energy/accounting/emissions.ts';
 import { worstQuality } from '../../energy/figure.ts';
-import { newIdentity } from '../../protocol/identity.ts';
+import { newIdentity } from '../../exchange/protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import type { TenantSweep } from '../user-input/run-file-limits.ts';

@@ -1,10 +1,10 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
-import { inRoots, type Submission, withRootName } from '../../config/submitted-run.ts';
+import { inRoots, type Submission, withRootName } from '../../coordinator/config/submitted-run.ts';
+import { openBlobs } from '../../coordinator/run-folder/stores.ts';
+import { hasOtherTrainingData } from '../../data/preparation/training-files.ts';
 import { GLOB } from '../../data/text/corpus-files.ts';
-import { hasOtherTrainingData } from '../../run/data/training-files.ts';
-import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';

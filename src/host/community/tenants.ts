@@ -5,9 +5,9 @@ import {
   type TenantAccount,
   tenantNameSchema,
   UNLIMITED_BYTES,
-} from '../../api-schemas/community.ts';
+} from '../../api/schemas/community.ts';
 import type { Row } from '../../coordinator/store/database.ts';
-import { newIdentity } from '../../protocol/identity.ts';
+import { newIdentity } from '../../exchange/protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { RENEWAL_S } from '../auth/grants.ts';
 import type { SqlQuery } from '../failover/tables.ts';

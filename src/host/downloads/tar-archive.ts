@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { Header, Pax } from 'tar';
-import type { UploadFile } from '../../hub/upload.ts';
+import type { UploadFile } from '../../data/hub/upload.ts';
 
 const BLOCK_BYTES = 512;
 const PIECE_BYTES = 2 ** 16;

@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { readHosting, writeHosting } from '../../run-folder/hosting-file.ts';
-import { listRuns } from '../../run-folder/run-folder.ts';
-import { lockFolder } from '../../run-folder/run-lock.ts';
-import { removeRunFolder } from '../../run-folder/run-secrets.ts';
+import { readHosting, writeHosting } from '../../coordinator/run-folder/hosting-file.ts';
+import { listRuns } from '../../coordinator/run-folder/run-folder.ts';
+import { lockFolder } from '../../coordinator/run-folder/run-lock.ts';
+import { removeRunFolder } from '../../coordinator/run-folder/run-secrets.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { makeFolder } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';

@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import type { Hosting } from '../../coordinator/run-folder/hosting-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunAssignment } from '../../coordinator/store/fencing.ts';
 import { within } from '../../coordinator/store/retry.ts';
-import type { Hosting } from '../../run-folder/hosting-file.ts';
 import { FolderCopy, type RestoredFiles } from './folder-copy.ts';
 import {
   releaseRun,

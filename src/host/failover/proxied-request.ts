@@ -1,7 +1,7 @@
 import { createHmac, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import { z } from 'zod';
-import { visitorRoleSchema } from '../../api-schemas/access.ts';
+import { visitorRoleSchema } from '../../api/schemas/access.ts';
 import type { Visitor } from '../auth/visitor.ts';
 
 /**

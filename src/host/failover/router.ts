@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { ListenerOptions } from '../../net/listener.ts';
-import { addressOfRequest } from '../../net/request-address.ts';
+import type { ListenerOptions } from '../../exchange/net/listener.ts';
+import { addressOfRequest } from '../../exchange/net/request-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Visitor } from '../auth/visitor.ts';
 import type { Cluster } from './cluster.ts';

@@ -1,4 +1,4 @@
-import { isReportedFinished } from '../../run-folder/summary-file.ts';
+import { isReportedFinished } from '../../coordinator/run-folder/summary-file.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import type { Cluster } from './cluster.ts';
 import { PartitionDetector } from './failure-detector.ts';

@@ -1,7 +1,7 @@
 import { z } from 'zod';
+import { type Hosting, hostingSchema } from '../../coordinator/run-folder/hosting-file.ts';
 import type { Row, Value } from '../../coordinator/store/database.ts';
 import { META_TABLE } from '../../migrations/store-schema.ts';
-import { type Hosting, hostingSchema } from '../../run-folder/hosting-file.ts';
 import { MAX_STRANDED_RUNS } from './stranded-runs.ts';
 
 /**

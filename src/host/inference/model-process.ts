@@ -1,6 +1,6 @@
 /** The inference process. `model-runner.ts` starts it at a low priority and sends it one task at a time. */
 import { rmSync, writeFileSync } from 'node:fs';
-import { writeModel } from '../../artifacts/model/export-model.ts';
+import { writeModel } from '../../ml/artifacts/model/export-model.ts';
 import { explainAllocationFailure } from '../../ml/engine/machine-memory.ts';
 import { HelioError } from '../../util/errors.ts';
 import { predictExample } from './predict-example.ts';

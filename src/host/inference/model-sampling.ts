@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { modelChain } from '../../config/model-chain.ts';
+import { modelChain } from '../../coordinator/config/model-chain.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 
 export interface ModelSampling {

@@ -1,14 +1,14 @@
 import path from 'node:path';
-import { openBase as openJobBase, openModel } from '../../config/model-chain.ts';
-import { storedJobOf } from '../../config/run-file.ts';
+import { openBase as openJobBase, openModel } from '../../coordinator/config/model-chain.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
+import { readModel } from '../../coordinator/run/checkpoints/run-checkpoint.ts';
+import { reopenRun } from '../../coordinator/run/checkpoints/run-description.ts';
+import { defaultBaseOf, writeCheckpointModel } from '../../coordinator/run/checkpoints/save-model.ts';
+import { withTrained } from '../../coordinator/run/prepare/parameters.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { readModel } from '../../run/checkpoints/run-checkpoint.ts';
-import { reopenRun } from '../../run/checkpoints/run-description.ts';
-import { defaultBaseOf, writeCheckpointModel } from '../../run/checkpoints/save-model.ts';
-import { withTrained } from '../../run/prepare/parameters.ts';
 import { BLOBS, type RunDescription, type Weights } from './tasks.ts';
 
 /** Opens a run's final model, its base or one of its checkpoints, in the inference process. */

@@ -1,9 +1,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import type { Example, Prediction } from '../../api-schemas/inference.ts';
-import type { ExamplePreparation } from '../../data-loading/run-data.ts';
-import { predictFiles, readPreparation } from '../../predict/predict-files.ts';
-import { interpret, predictedNames } from '../../predict/predictions.ts';
+import type { Example, Prediction } from '../../api/schemas/inference.ts';
+import type { ExamplePreparation } from '../../data/loading/run-data.ts';
+import { predictFiles, readPreparation } from '../../ml/predict/predict-files.ts';
+import { interpret, predictedNames } from '../../ml/predict/predictions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { LocatedError } from '../../util/located-error.ts';
 import { modelFolder } from './open-weights.ts';

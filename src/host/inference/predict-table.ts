@@ -1,9 +1,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import type { TablePrediction } from '../../api-schemas/inference.ts';
-import { PREVIEW_COLUMNS, PREVIEW_ROWS } from '../../api-schemas/table-limits.ts';
-import { predictFiles } from '../../predict/predict-files.ts';
-import { csvLines, type InputCell, type Predictions, tableRows } from '../../predict/predictions.ts';
+import type { TablePrediction } from '../../api/schemas/inference.ts';
+import { PREVIEW_COLUMNS, PREVIEW_ROWS } from '../../api/schemas/table-limits.ts';
+import { predictFiles } from '../../ml/predict/predict-files.ts';
+import { csvLines, type InputCell, type Predictions, tableRows } from '../../ml/predict/predictions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

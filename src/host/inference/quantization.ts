@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { storedJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../coordinator/config/run-file.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { weightBytes } from '../../ml/inference/generate.ts';
+import { quantizationOf } from '../../ml/layout/layout.ts';
 import { type LanguageConfig, parametersOf } from '../../ml/models/model.ts';
 import type { Quantization } from '../../ml/models/quantization.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
-import { quantizationOf } from '../../model-layout/layout.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**

@@ -1,8 +1,8 @@
-import type { Example, Generation, GenerationEvent } from '../../api-schemas/inference.ts';
-import type { ExportOptions } from '../../artifacts/model/export-model.ts';
+import type { Example, Generation, GenerationEvent } from '../../api/schemas/inference.ts';
+import type { RunDescription } from '../../coordinator/run/checkpoints/run-description.ts';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
 import type { ReplyPiece } from '../../data/text/reply-stream.ts';
-import type { RunDescription } from '../../run/checkpoints/run-description.ts';
+import type { ExportOptions } from '../../ml/artifacts/model/export-model.ts';
 import type { HelioError } from '../../util/errors.ts';
 import type { Chat } from './chat-prompt.ts';
 

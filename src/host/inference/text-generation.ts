@@ -1,8 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { tokenizerFolderOf } from '../../config/model-chain.ts';
+import { tokenizerFolderOf } from '../../coordinator/config/model-chain.ts';
 import { type ReplyPiece, ReplyStream } from '../../data/text/reply-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
-import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
+import { openInference, withFullContext } from '../../ml/engine-choice/open-inference.ts';
 import {
   type GenerateOptions,
   generateIds,

@@ -1,8 +1,8 @@
 import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/core/persistent-map.ts';
 import type { Phase } from '../../coordinator/core/state.ts';
-import { reportedLoss } from '../../protocol/messages.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { LiveRecord } from '../../report/records.ts';
+import type { LiveRecord } from '../../coordinator/report/records.ts';
+import { reportedLoss } from '../../exchange/protocol/messages.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
 
 /** Sliding-window rate of a counter, measured from a sample that is between half a window and a full window old. */
 export interface RateWindow {

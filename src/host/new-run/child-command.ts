@@ -1,5 +1,5 @@
-import { NOTICES_AS_JSON, readNotices } from '../../launch/local/child-notices.ts';
-import { spawnSelf } from '../../launch/local/local-run.ts';
+import { NOTICES_AS_JSON, readNotices } from '../../api/launch/local/child-notices.ts';
+import { spawnSelf } from '../../api/launch/local/local-run.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { lineOf, type Notice } from '../../util/notices.ts';

@@ -4,7 +4,7 @@ import { appendFile, lstat, mkdir, readdir, rename, rm, stat, statfs } from 'nod
 import path from 'node:path';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
-import type { UploadProgress } from '../../api-schemas/upload-parts.ts';
+import type { UploadProgress } from '../../api/schemas/upload-parts.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { fileSha256Hex } from '../../util/file-hash.ts';
 import { bytesOf, makeFolder } from '../../util/files.ts';

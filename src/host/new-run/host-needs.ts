@@ -1,6 +1,6 @@
+import { resultBytes } from '../../coordinator/run/checkpoints/save-model.ts';
+import type { BuiltinRun } from '../../coordinator/run/prepare/prepare-run.ts';
 import { coordinatorBytes } from '../../island/core/memory-need.ts';
-import { resultBytes } from '../../run/checkpoints/save-model.ts';
-import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
 
 /** Estimates of what a run takes on its host. */
 export interface HostNeeds {

@@ -1,6 +1,6 @@
 /** Adjusts a run's preview to what this host can verify now. */
-import { whyHostCannotVerify } from '../../run/verification/host-ability.ts';
-import type { Verifiers } from '../../run/verification/trusted/verifiers.ts';
+import { whyHostCannotVerify } from '../../coordinator/run/verification/host-ability.ts';
+import type { Verifiers } from '../../coordinator/run/verification/trusted/verifiers.ts';
 import type { Preview } from './schema.ts';
 
 export interface HostVerification {

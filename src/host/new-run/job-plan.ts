@@ -4,17 +4,17 @@
  * length is a total, and `islands` only limits how many share it.
  */
 
-import { atSettingLine } from '../../config/checks/setting-lines.ts';
-import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
-import { isDefault, usesIslandPerDevice } from '../../config/draft.ts';
-import { type Sharing, type Submission, submittedJob } from '../../config/submitted-run.ts';
+import { atSettingLine } from '../../coordinator/config/checks/setting-lines.ts';
+import { isFineTune } from '../../coordinator/config/defaults/fine-tune-defaults.ts';
+import { isDefault, usesIslandPerDevice } from '../../coordinator/config/draft.ts';
+import { type Sharing, type Submission, submittedJob } from '../../coordinator/config/submitted-run.ts';
+import { prepareRun } from '../../coordinator/run/prepare/prepare-run.ts';
+import { totalStepsNotices } from '../../coordinator/run/prepare/work-defaults.ts';
+import { NON_ROBUST_RULES } from '../../exchange/outer/up-codecs.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
+import { sharesSteps, totalStepsOf } from '../../exchange/protocol/run-file/job.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
-import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { prepareRun } from '../../run/prepare/prepare-run.ts';
-import { totalStepsNotices } from '../../run/prepare/work-defaults.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type HostNeeds, hostNeedsOf } from './host-needs.ts';
 import { previewOfRun, requireBuiltin } from './preview.ts';

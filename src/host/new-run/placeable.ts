@@ -1,6 +1,6 @@
-import { isLongRun } from '../../protocol/hand-over.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import { isLongRun } from '../../exchange/protocol/hand-over.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import type { PlannedJob } from './job-plan.ts';
 
 /** Whether a community server may choose a job's islands and hours, and what it must know to do so. */

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { z } from 'zod';
-import type { Placement } from '../../api-schemas/commands.ts';
+import type { Placement } from '../../api/schemas/commands.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { readRecord, withFields } from '../../util/json-file.ts';
 

@@ -1,31 +1,31 @@
 /** Reads a job's data with the readers that train on them, and describes the first examples. */
 
-import { atSettingLine } from '../../config/checks/setting-lines.ts';
-import { refuseImagePaths } from '../../config/submitted-run.ts';
+import { atSettingLine } from '../../coordinator/config/checks/setting-lines.ts';
+import { refuseImagePaths } from '../../coordinator/config/submitted-run.ts';
+import { openRlTask } from '../../coordinator/rl/task.ts';
+import { workloadOf } from '../../coordinator/run/market/workload.ts';
+import { keyWarnings } from '../../coordinator/run/prepare/key-warnings.ts';
+import { type BuiltinRun, prepareRun } from '../../coordinator/run/prepare/prepare-run.ts';
+import { verificationPackagesOf } from '../../coordinator/run/verification/host-ability.ts';
+import { whyUnverifiable } from '../../coordinator/run/verification/verifiable.ts';
+import { describeTokens, firstDocuments } from '../../coordinator/run/views/record-preview.ts';
 import { type ExampleSet, rowsOfSet } from '../../data/examples.ts';
 import { labelNames } from '../../data/labeled/labels.ts';
+import { type ClassifierPreparation, readClassifierExamples } from '../../data/loading/classifier-data.ts';
+import { trustedFiles } from '../../data/loading/data-files.ts';
+import { classesOf, imageFormatOf } from '../../data/loading/image-data.ts';
+import { readExamples } from '../../data/loading/job-data.ts';
 import { labelText } from '../../data/tables/labels.ts';
 import { openTable, type TablePart } from '../../data/tables/table-parts.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { MASKED } from '../../data/token-stream.ts';
-import { type ClassifierPreparation, readClassifierExamples } from '../../data-loading/classifier-data.ts';
-import { trustedFiles } from '../../data-loading/data-files.ts';
-import { classesOf, imageFormatOf } from '../../data-loading/image-data.ts';
-import { readExamples } from '../../data-loading/job-data.ts';
-import { foldName } from '../../formats/cells.ts';
+import { plannedStepsOf } from '../../exchange/outer/planned-steps.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../exchange/protocol/run-file/run-kind.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
-import { plannedStepsOf } from '../../outer/planned-steps.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
-import { openRlTask } from '../../rl/task.ts';
-import { workloadOf } from '../../run/market/workload.ts';
-import { keyWarnings } from '../../run/prepare/key-warnings.ts';
-import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
-import { verificationPackagesOf } from '../../run/verification/host-ability.ts';
-import { whyUnverifiable } from '../../run/verification/verifiable.ts';
-import { describeTokens, firstDocuments } from '../../run/views/record-preview.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
+import { foldName } from '../../util/formats/cells.ts';
 import type { Preview, Sample } from './schema.ts';
 
 const DOCUMENTS = 5;

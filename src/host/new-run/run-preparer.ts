@@ -1,11 +1,11 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import { openBase } from '../../config/model-chain.ts';
-import { deferTokenizer } from '../../data-loading/preparation.ts';
-import { descriptionOf } from '../../run/checkpoints/run-description.ts';
-import type { Preparer } from '../../run/lifecycle/preparer.ts';
-import type { ModelMatcher } from '../../run/model-upload/model-description.ts';
-import { openExternalRun } from '../../run/prepare/external/prepare-external.ts';
+import { openBase } from '../../coordinator/config/model-chain.ts';
+import { descriptionOf } from '../../coordinator/run/checkpoints/run-description.ts';
+import type { Preparer } from '../../coordinator/run/lifecycle/preparer.ts';
+import type { ModelMatcher } from '../../coordinator/run/model-upload/model-description.ts';
+import { openExternalRun } from '../../coordinator/run/prepare/external/prepare-external.ts';
+import { deferTokenizer } from '../../data/loading/preparation.ts';
 import { adoptParsedFiles, holdParsedFiles, isAdopted, type ParsedFile } from '../../util/parsed-files.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import type { Reader } from './reader.ts';

@@ -4,11 +4,11 @@
  */
 import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
 import path from 'node:path';
-import { modelChain } from '../../config/model-chain.ts';
-import { writeRunFile } from '../../config/run-file.ts';
-import { placeOfModel } from '../../hub/model.ts';
+import { modelChain } from '../../coordinator/config/model-chain.ts';
+import { writeRunFile } from '../../coordinator/config/run-file.ts';
+import { placeOfModel } from '../../data/hub/model.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import { ADAPTER_CONFIG } from '../../ml/models/adapter-config.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytesOf } from '../../util/files.ts';

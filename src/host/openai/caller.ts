@@ -1,8 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Readable } from 'node:stream';
 import type { Context } from 'hono';
-import type { HostedJob } from '../../api-schemas/community.ts';
-import { isProxied } from '../../net/request-address.ts';
+import type { HostedJob } from '../../api/schemas/community.ts';
+import { isProxied } from '../../exchange/net/request-address.ts';
 import { type ApiEnvironment, type ApiOptions, tenantOf } from '../api/context.ts';
 import { incomingOf } from '../api/guard.ts';
 

@@ -4,11 +4,11 @@
  */
 import { randomInt } from 'node:crypto';
 import { z } from 'zod';
-import { MAX_NEW_TOKENS } from '../../api-schemas/inference.ts';
+import { MAX_NEW_TOKENS } from '../../api/schemas/inference.ts';
 import type { Tool } from '../../data/answers/tool-calls.ts';
 import { MAX_MESSAGES, type Message } from '../../data/chat/conversation.ts';
 import { isObject } from '../../data/record-fields.ts';
-import { parseExactJson } from '../../formats/json-records.ts';
+import { parseExactJson } from '../../util/formats/json-records.ts';
 import type { TextRequest } from '../inference/tasks.ts';
 import { BOOKKEEPING, ignored, only } from './wire.ts';
 

@@ -3,8 +3,8 @@
 import { randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
-import { exactJson } from '../../formats/exact-json.ts';
 import { HelioError } from '../../util/errors.ts';
+import { exactJson } from '../../util/formats/exact-json.ts';
 import type { Api, ApiOptions } from '../api/context.ts';
 import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
 import type { RequestContext } from './caller.ts';

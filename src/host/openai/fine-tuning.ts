@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { JobEvent } from '../../api-schemas/community.ts';
-import { hubModelOf } from '../../hub/names.ts';
+import type { JobEvent } from '../../api/schemas/community.ts';
+import { hubModelOf } from '../../data/hub/names.ts';
 import { HelioError } from '../../util/errors.ts';
 import { blameRunFile } from '../api/community-routes.ts';
 import type { Api, ApiOptions } from '../api/context.ts';

@@ -2,9 +2,9 @@
 
 import { stringify } from 'yaml';
 import { z } from 'zod';
-import { creditsSchema } from '../../api-schemas/commands.ts';
-import type { HostedJob, JobEvent } from '../../api-schemas/community.ts';
-import { jobProgressOf, progressText } from '../../api-schemas/progress.ts';
+import { creditsSchema } from '../../api/schemas/commands.ts';
+import type { HostedJob, JobEvent } from '../../api/schemas/community.ts';
+import { jobProgressOf, progressText } from '../../api/schemas/progress.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { resultFileOf } from './files.ts';
 import { BOOKKEEPING, FieldError, only, unsupported } from './wire.ts';

@@ -1,8 +1,8 @@
 /** The models that a host offers to OpenAI's clients: a tenant's jobs on a community server, and otherwise its runs. */
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import type { HostedJob } from '../../api-schemas/community.ts';
-import { listRuns } from '../../run-folder/run-folder.ts';
+import type { HostedJob } from '../../api/schemas/community.ts';
+import { listRuns } from '../../coordinator/run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Api, type ApiOptions, requestedRun, tenantOf } from '../api/context.ts';
 import { generateWith } from '../api/inference-routes.ts';

@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer';
 import type { Context, MiddlewareHandler } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import { z } from 'zod';
-import type { Problem } from '../../api-schemas/access.ts';
+import type { Problem } from '../../api/schemas/access.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { excessOf, issuesWantedOf, type JsonLimits } from '../../util/bounded-json.ts';
 import { HelioError } from '../../util/errors.ts';

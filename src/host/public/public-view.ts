@@ -1,22 +1,22 @@
 /** Builds the public view of a run field by field. It never copies an object of the private API. */
 
-import type { PublicRun } from '../../api-schemas/public-run.ts';
-import { splitSample } from '../../api-schemas/sample-text.ts';
+import type { PublicRun } from '../../api/schemas/public-run.ts';
+import { splitSample } from '../../api/schemas/sample-text.ts';
+import { energyBasisOf } from '../../coordinator/report/energy-text.ts';
+import { publicBaseOf } from '../../coordinator/run/checkpoints/checkpoint-card.ts';
+import { runProgressOf } from '../../coordinator/run/views/overview.ts';
+import { reportedValidationsOf } from '../../coordinator/run/views/quality.ts';
+import type { RunNow, RunSource } from '../../coordinator/run/views/run-source.ts';
+import { simulationOf } from '../../coordinator/run-folder/folder-simulation.ts';
+import { readSummary } from '../../coordinator/run-folder/summary-file.ts';
+import { repoNameOf } from '../../data/hub/upload.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { qualityOfTotal } from '../../energy/figure.ts';
-import { repoNameOf } from '../../hub/upload.ts';
-import type { PublicProfile } from '../../protocol/public-profile.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import { unitOf } from '../../protocol/run-file/job.ts';
-import type { HubSettings } from '../../protocol/run-file/publish.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { energyBasisOf } from '../../report/energy-text.ts';
-import { publicBaseOf } from '../../run/checkpoints/checkpoint-card.ts';
-import { runProgressOf } from '../../run/views/overview.ts';
-import { reportedValidationsOf } from '../../run/views/quality.ts';
-import type { RunNow, RunSource } from '../../run/views/run-source.ts';
-import { simulationOf } from '../../run-folder/folder-simulation.ts';
-import { readSummary } from '../../run-folder/summary-file.ts';
+import type { PublicProfile } from '../../exchange/protocol/public-profile.ts';
+import { isEndless } from '../../exchange/protocol/run-file/endless.ts';
+import { unitOf } from '../../exchange/protocol/run-file/job.ts';
+import type { HubSettings } from '../../exchange/protocol/run-file/publish.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 
 export type PageSettings = NonNullable<NonNullable<Job['publish']>['page']>;
 

@@ -8,8 +8,8 @@ import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import pLimit from 'p-limit';
-import { rateLimitKey } from '../../net/address.ts';
-import { addressOfRequest } from '../../net/request-address.ts';
+import { rateLimitKey } from '../../exchange/net/address.ts';
+import { addressOfRequest } from '../../exchange/net/request-address.ts';
 
 export interface VisitorLimits {
   /** Lifts the timeout of an unauthenticated connection, without giving its address an island's priority. */

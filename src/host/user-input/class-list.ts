@@ -1,13 +1,13 @@
 /** Reads a list of people as spreadsheets and school systems save it. `import-plan.ts` matches them with accounts. */
-import { displayNameSchema, emailSchema, tenantNameSchema } from '../../api-schemas/community.ts';
-import { MAX_CLASS_LIST_BYTES, MAX_PEOPLE } from '../../api-schemas/people-text.ts';
-import { type Cell, isMissingNumber } from '../../formats/cells.ts';
-import { parseNumbers, symbolOf } from '../../formats/numbers.ts';
-import { counted, quoted, type Source, unreadable } from '../../formats/problems.ts';
-import { columnCells, type RawTable } from '../../formats/raw-table.ts';
-import { parseTableBytes } from '../../formats/table-file.ts';
-import { binaryFormatOf, decodeText } from '../../formats/text-encoding.ts';
+import { displayNameSchema, emailSchema, tenantNameSchema } from '../../api/schemas/community.ts';
+import { MAX_CLASS_LIST_BYTES, MAX_PEOPLE } from '../../api/schemas/people-text.ts';
 import { MICRO } from '../../market/core/ledger/money.ts';
+import { type Cell, isMissingNumber } from '../../util/formats/cells.ts';
+import { parseNumbers, symbolOf } from '../../util/formats/numbers.ts';
+import { counted, quoted, type Source, unreadable } from '../../util/formats/problems.ts';
+import { columnCells, type RawTable } from '../../util/formats/raw-table.ts';
+import { parseTableBytes } from '../../util/formats/table-file.ts';
+import { binaryFormatOf, decodeText } from '../../util/formats/text-encoding.ts';
 
 export interface ListedPerson {
   readonly line: number;
@@ -73,7 +73,7 @@ async function readTable(bytes: Uint8Array): Promise<RawTable> {
     maxCells: MAX_CELLS,
   });
   if (binaryFormatOf(bytes) === 'ZIP') {
-    const { parseWorkbook } = await import('../../formats/workbook.ts');
+    const { parseWorkbook } = await import('../../util/formats/workbook.ts');
     const { preamble, rows } = await parseWorkbook(bytes, optionsFor(undefined), MAX_UNPACKED_BYTES);
     const header = headerAmong([...preamble, ...rows].map(({ cells }) => cells));
     return parseWorkbook(bytes, optionsFor(header), MAX_UNPACKED_BYTES);

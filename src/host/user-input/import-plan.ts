@@ -2,7 +2,7 @@
  * Decides which rows of a class list are new people. Pure. A wrong match would give one person another's account, so a
  * row that fits several accounts, or an account that fits several rows, is an error.
  */
-import type { ImportedRow } from '../../api-schemas/administration.ts';
+import type { ImportedRow } from '../../api/schemas/administration.ts';
 import type { ListedPerson } from './class-list.ts';
 import { accountNameFor, displayNameOf, nameKey, type Person } from './person-names.ts';
 

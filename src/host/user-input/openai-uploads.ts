@@ -3,9 +3,9 @@ import { createReadStream } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 import { RecordFields } from '../../data/record-fields.ts';
 import { isPreferencePair } from '../../data/text/preference-pairs.ts';
-import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
-import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
+import { parseJsonRecord, splitJsonRecords } from '../../util/formats/json-records.ts';
+import { chunkDecoder, detectEncoding } from '../../util/formats/text-encoding.ts';
 
 export interface FormFile {
   readonly name: string;

@@ -1,5 +1,5 @@
 /** The names of a community's people. */
-import { foldName } from '../../formats/cells.ts';
+import { foldName } from '../../util/formats/cells.ts';
 
 /** The part of an account that a class list describes. */
 export interface Person {

@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { parseRunFile } from '../../config/run-file.ts';
-import { readSweep, type SweepFile, type TrialFile } from '../../config/sweep.ts';
-import { isWebFile } from '../../data-loading/web-files.ts';
-import type { RunFile } from '../../protocol/run-file/run-file.ts';
+import { parseRunFile } from '../../coordinator/config/run-file.ts';
+import { readSweep, type SweepFile, type TrialFile } from '../../coordinator/config/sweep.ts';
+import { isWebFile } from '../../data/loading/web-files.ts';
+import type { RunFile } from '../../exchange/protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Keeps tenants' run files away from what belongs to the operator. `submittedJob` confines their paths. */

@@ -1,4 +1,4 @@
-import { base64url, type Identity } from '../../protocol/identity.ts';
+import { base64url, type Identity } from '../../exchange/protocol/identity.ts';
 
 /** The browser island's signing key: in IndexedDB, and not extractable by scripts. A private window gets a new one. */
 

@@ -1,5 +1,5 @@
+import type { Receipt } from '../../exchange/protocol/receipts.ts';
 import { cpuFallbackOperators } from '../../ml/engine/capabilities.ts';
-import type { Receipt } from '../../protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { leaveReason } from '../core/leave-reason.ts';
 import type { IslandPlatform } from '../core/platform.ts';

@@ -1,4 +1,4 @@
-import { MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
+import { MAX_PACKED_BYTES } from '../../exchange/protocol/delivery.ts';
 import type { PieceStore } from '../data/data-port.ts';
 
 /** Caches training data with the browser's Cache API. Deletes the caches of other runs to limit disk usage. */

@@ -1,8 +1,8 @@
-import { dataArePrivate } from '../../data-loading/data-access.ts';
+import { dataArePrivate } from '../../data/loading/data-access.ts';
 import type { Runtime } from '../../ml/engine/session.ts';
 import { webRuntime } from '../../ml/engine/web-runtime.ts';
+import type { DataSizes } from '../../ml/layout/layout.ts';
 import { readSafetensors, type Safetensors } from '../../ml/tensor/safetensors.ts';
-import type { DataSizes } from '../../model-layout/layout.ts';
 import { notify } from '../../util/remote-calls.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import { type LoadedData, openDelivered } from '../data/delivered-data.ts';

@@ -2,7 +2,7 @@ import { policySchema, type SiteForecast, type SiteNow } from '../../energy/poli
 import { HOUR_MS } from '../../energy/series.ts';
 import { modelledPvW, pvForecast } from '../../energy/site/solar.ts';
 import { clearSkyWeather, type SolarPlant, solarPlant } from '../../energy/sun/index.ts';
-import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
+import { type ExplainedStatus, explainedStatus } from '../../exchange/protocol/status.ts';
 import type { OwnerRules } from '../core/platform.ts';
 import { Governor, type SiteView } from '../features/energy/governor.ts';
 

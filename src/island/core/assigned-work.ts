@@ -1,4 +1,4 @@
-import { areSameBatches, countBatches, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
+import { areSameBatches, countBatches, type Ranges, sliceRanges } from '../../exchange/protocol/ranges.ts';
 import type { FragmentClock, RoundRanges } from './fragment-clock.ts';
 import type { FragmentCursor, IslandState } from './state.ts';
 

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { HASH_PATTERN } from '../../protocol/hash.ts';
-import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../protocol/identity.ts';
+import { HASH_PATTERN } from '../../exchange/protocol/hash.ts';
+import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../exchange/protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**

@@ -1,5 +1,5 @@
-import type { OuterSettings } from '../../outer/settings.ts';
-import type { Ranges } from '../../protocol/ranges.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import type { Ranges } from '../../exchange/protocol/ranges.ts';
 
 /** Per-fragment counters of the work done since the island last received the fragment (as in Decoupled DiLoCo). */
 export interface FragmentClock {

@@ -1,13 +1,13 @@
-import { type Codec, codecFor, malformed } from '../../outer/codecs/index.ts';
-import { numberCodec } from '../../outer/codecs/numbers.ts';
-import { openFragment, packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import type { OuterSettings } from '../../outer/settings.ts';
-import { slicesOf } from '../../outer/slices.ts';
-import { type MaskedUpdate, type MaskingOptions, packMasked } from '../../privacy/secure-sum/masked.ts';
-import type { CodecName, NumberCodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
-import { REGIONAL_CODEC } from '../../protocol/relay.ts';
+import { type Codec, codecFor, malformed } from '../../exchange/outer/codecs/index.ts';
+import { numberCodec } from '../../exchange/outer/codecs/numbers.ts';
+import { openFragment, packWhole, streamUpdate } from '../../exchange/outer/encoded-fragment.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import { slicesOf } from '../../exchange/outer/slices.ts';
+import { type MaskedUpdate, type MaskingOptions, packMasked } from '../../exchange/privacy/secure-sum/masked.ts';
+import type { CodecName, NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
+import { REGIONAL_CODEC } from '../../exchange/protocol/relay.ts';
 import { rangeOf } from '../../util/float-range.ts';
 import {
   eachPieceOf,

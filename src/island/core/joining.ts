@@ -1,11 +1,11 @@
 /** State transitions for joining a run: challenge, admission, welcome, model download, preparation, ready. */
 
-import { isAsynchronous } from '../../outer/round-properties.ts';
-import { countFragments } from '../../outer/shared-momentum.ts';
-import type { CoordinatorMessage } from '../../protocol/messages.ts';
-import { onlyPyTorch } from '../../protocol/run-file/external.ts';
-import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
-import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import { isAsynchronous } from '../../exchange/outer/round-properties.ts';
+import { countFragments } from '../../exchange/outer/shared-momentum.ts';
+import type { CoordinatorMessage } from '../../exchange/protocol/messages.ts';
+import { onlyPyTorch } from '../../exchange/protocol/run-file/external.ts';
+import { hasBaseFile } from '../../exchange/protocol/run-file/requirements.ts';
+import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../exchange/protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { restoredRanges, withRanges } from './assigned-work.ts';
 import { received, withOverlap } from './fragment-clock.ts';

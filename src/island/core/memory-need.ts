@@ -1,14 +1,14 @@
+import { NF4_BYTES } from '../../api/plan/engine-memory.ts';
+import { coordinatorWeightBytes } from '../../api/plan/host-size.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import type { Role } from '../../exchange/protocol/rl.ts';
+import { pyTorchReason } from '../../exchange/protocol/run-file/requirements.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../exchange/protocol/run-file/run-kind.ts';
 import type { MemoryNeed } from '../../ml/engine/session.ts';
+import { type DataSizes, modelOf, quantizationOf } from '../../ml/layout/layout.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
-import { type DataSizes, modelOf, quantizationOf } from '../../model-layout/layout.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { NF4_BYTES } from '../../plan/engine-memory.ts';
-import { coordinatorWeightBytes } from '../../plan/host-size.ts';
-import type { Role } from '../../protocol/rl.ts';
-import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 import { DEFAULT_SPILL_MB } from '../../util/floats.ts';
 

@@ -1,9 +1,9 @@
-import { malformed } from '../../outer/codecs/index.ts';
-import { numberCodec } from '../../outer/codecs/numbers.ts';
-import { openInto } from '../../outer/encoded-fragment.ts';
-import type { SliceBounds } from '../../outer/slices.ts';
-import type { NumberCodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import { malformed } from '../../exchange/outer/codecs/index.ts';
+import { numberCodec } from '../../exchange/outer/codecs/numbers.ts';
+import { openInto } from '../../exchange/outer/encoded-fragment.ts';
+import type { SliceBounds } from '../../exchange/outer/slices.ts';
+import type { NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { rangeOf } from '../../util/float-range.ts';
 import { type Floats, freeNow, release, zerosLike } from '../../util/floats.ts';
 

@@ -1,10 +1,5 @@
-/** Describes a language model and its run for the estimates of memory in `src/plan/`, and of operations. */
-import { headWidthOf } from '../../ml/models/decoder.ts';
-import { moduleNameOf } from '../../ml/models/lora.ts';
-import { type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from '../../ml/models/model.ts';
-import { blockOf } from '../../ml/models/tensor-shapes.ts';
-import { modelTypeOf, type TransformersConfig } from '../../ml/models/transformers.ts';
-import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
+/** Describes a language model and its run for the estimates of memory in `src/api/plan/`, and of operations. */
+
 import {
   type Bits,
   baseBytes,
@@ -12,9 +7,15 @@ import {
   decoderFloats,
   type ModelShape,
   type Workload,
-} from '../../plan/engine-memory.ts';
-import { MIN_LARGE_BASE_BYTES } from '../../plan/gpu-plan.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+} from '../../api/plan/engine-memory.ts';
+import { MIN_LARGE_BASE_BYTES } from '../../api/plan/gpu-plan.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { headWidthOf } from '../../ml/models/decoder.ts';
+import { moduleNameOf } from '../../ml/models/lora.ts';
+import { type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from '../../ml/models/model.ts';
+import { blockOf } from '../../ml/models/tensor-shapes.ts';
+import { modelTypeOf, type TransformersConfig } from '../../ml/models/transformers.ts';
+import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 
 export type BaseFormat = NonNullable<Job['model']['quantization']>;
 

@@ -1,7 +1,7 @@
-import { overlapScaleOf } from '../../outer/overlap-scale.ts';
-import { isAsynchronous } from '../../outer/round-properties.ts';
-import { innerStepsAt, isPlainRounds } from '../../outer/settings.ts';
-import { areSameBatches, batchAt } from '../../protocol/ranges.ts';
+import { overlapScaleOf } from '../../exchange/outer/overlap-scale.ts';
+import { isAsynchronous } from '../../exchange/outer/round-properties.ts';
+import { innerStepsAt, isPlainRounds } from '../../exchange/outer/settings.ts';
+import { areSameBatches, batchAt } from '../../exchange/protocol/ranges.ts';
 import { continuesRanges, withRanges } from './assigned-work.ts';
 import {
   isDue,

@@ -3,12 +3,12 @@
  * the simulator or a benchmark performs. `joining.ts` handles the handshake and `rounds.ts` the training rounds.
  */
 
-import { isPlainRounds } from '../../outer/settings.ts';
-import type { Content } from '../../protocol/frame.ts';
-import type { CoordinatorMessage } from '../../protocol/messages.ts';
-import { MODEL_AWAITED } from '../../protocol/refusal.ts';
-import { refusalSubcode } from '../../protocol/released-sentences.ts';
-import { onlyPyTorch } from '../../protocol/run-file/external.ts';
+import { isPlainRounds } from '../../exchange/outer/settings.ts';
+import type { Content } from '../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage } from '../../exchange/protocol/messages.ts';
+import { MODEL_AWAITED } from '../../exchange/protocol/refusal.ts';
+import { refusalSubcode } from '../../exchange/protocol/released-sentences.ts';
+import { onlyPyTorch } from '../../exchange/protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
 import { hasUsedUpRanges } from './assigned-work.ts';
 import { holding, holdsUntilMs, isRoundOver, stepped } from './fragment-clock.ts';

@@ -1,12 +1,12 @@
-import type { OuterSettings } from '../../outer/settings.ts';
-import type { GridPlan } from '../../protocol/forecast.ts';
-import type { Content } from '../../protocol/frame.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import type { RlBatch, RlPrompts } from '../../protocol/rl.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { Sum } from '../../protocol/secure-sum.ts';
-import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { OuterSettings } from '../../exchange/outer/settings.ts';
+import type { GridPlan } from '../../exchange/protocol/forecast.ts';
+import type { Content } from '../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
+import type { RlBatch, RlPrompts } from '../../exchange/protocol/rl.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import type { Sum } from '../../exchange/protocol/secure-sum.ts';
+import type { SlowLinkSettings } from '../../exchange/protocol/slow-link.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 
 /** This island's round number and round length in steps for a fragment version, sent before the fragment itself. */

@@ -7,7 +7,7 @@ import {
   type StreamIndex,
   shardIndexSchema,
   streamIndexSchema,
-} from '../../protocol/delivery.ts';
+} from '../../exchange/protocol/delivery.ts';
 import { backoffMs, withJitter } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 

@@ -1,5 +1,5 @@
 import type { ExampleRows } from '../../data/examples.ts';
-import type { ShardIndex } from '../../protocol/delivery.ts';
+import type { ShardIndex } from '../../exchange/protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Decodes delivered bytes, whether they arrive as pieces or as rows. */

@@ -10,8 +10,7 @@ import {
 } from '../../data/batches.ts';
 import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../../data/examples.ts';
 import { decodeTokens, type TokenStream } from '../../data/token-stream.ts';
-import type { DataSizes } from '../../model-layout/layout.ts';
-import type { StreamIndex } from '../../protocol/delivery.ts';
+import type { StreamIndex } from '../../exchange/protocol/delivery.ts';
 import {
   BYTES_OF,
   type DataOffer,
@@ -19,10 +18,11 @@ import {
   type PieceArray,
   rowsPerStep,
   type ShardIndex,
-} from '../../protocol/delivery.ts';
-import type { Ranges } from '../../protocol/ranges.ts';
-import { totalStepsOf } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+} from '../../exchange/protocol/delivery.ts';
+import type { Ranges } from '../../exchange/protocol/ranges.ts';
+import { totalStepsOf } from '../../exchange/protocol/run-file/job.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import type { DataSizes } from '../../ml/layout/layout.ts';
 import { type DataPlatform, DataPort } from './data-port.ts';
 import { ARRAYS, exampleRowsOf, invalidData, type Numbers } from './decode.ts';
 import { PieceLoader } from './piece-loader.ts';

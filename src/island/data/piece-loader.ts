@@ -1,5 +1,5 @@
-import { DATA_PIECE_BYTES, MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
-import { digest, hex } from '../../protocol/hash.ts';
+import { DATA_PIECE_BYTES, MAX_PACKED_BYTES } from '../../exchange/protocol/delivery.ts';
+import { digest, hex } from '../../exchange/protocol/hash.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataPort } from './data-port.ts';
 import { gunzipAtMost } from './decode.ts';

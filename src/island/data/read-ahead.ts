@@ -1,5 +1,5 @@
 import type { Batch } from '../../data/batches.ts';
-import type { Ranges } from '../../protocol/ranges.ts';
+import type { Ranges } from '../../exchange/protocol/ranges.ts';
 
 /** Decides which batches an island downloads next. All ranges count optimizer steps. */
 

@@ -1,4 +1,4 @@
-import type { BatchRange, Ranges } from '../../protocol/ranges.ts';
+import type { BatchRange, Ranges } from '../../exchange/protocol/ranges.ts';
 
 /** Rows of the training order, which the host sends in chunks. */
 export interface RowSource<Row> {

@@ -9,8 +9,8 @@ import {
   rowsPerStep,
   type ShardIndex,
   type StreamIndex,
-} from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+} from '../../exchange/protocol/delivery.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
 import type { DataPort } from './data-port.ts';
 import { ARRAYS, exampleRowsOf, gunzipAtMost, invalidData, type Numbers } from './decode.ts';
 import type { BatchFeed } from './read-ahead.ts';

@@ -1,9 +1,9 @@
 /** Uploads the optimizer state of a run that paused on this machine and moves to another. It loads no model. */
-import type { SendScheduler } from '../../protocol/channel.ts';
-import { statePartsOf } from '../../protocol/hand-over.ts';
-import type { Identity } from '../../protocol/identity.ts';
-import { readLink } from '../../protocol/invitation.ts';
-import { refusalSubcode } from '../../protocol/released-sentences.ts';
+import type { SendScheduler } from '../../exchange/protocol/channel.ts';
+import { statePartsOf } from '../../exchange/protocol/hand-over.ts';
+import type { Identity } from '../../exchange/protocol/identity.ts';
+import { readLink } from '../../exchange/protocol/invitation.ts';
+import { refusalSubcode } from '../../exchange/protocol/released-sentences.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';
 import { helloOf } from '../core/handshake.ts';

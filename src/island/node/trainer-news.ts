@@ -1,4 +1,4 @@
-import type { EngineReport } from '../../protocol/engine-report.ts';
+import type { EngineReport } from '../../exchange/protocol/engine-report.ts';
 import type { NoticeCode, Say } from '../../util/notices.ts';
 
 /** The messages that the training thread sends besides its replies. */

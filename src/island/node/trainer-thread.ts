@@ -1,7 +1,7 @@
+import { runKindOf } from '../../exchange/protocol/run-file/run-kind.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { EngineChoice } from '../../ml/pytorch/engine-choice.ts';
 import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
-import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import type { Say } from '../../util/notices.ts';
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';

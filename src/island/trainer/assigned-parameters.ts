@@ -1,10 +1,10 @@
+import { type Fragment, shapeOf, unpack } from '../../exchange/outer/fragments/fragments.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { momentumFragmentsOf, personalOf } from '../../ml/layout/layout.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays, LazyArrays, sourceWithin } from '../../ml/tensor/tensor-source.ts';
-import { momentumFragmentsOf, personalOf } from '../../model-layout/layout.ts';
-import { type Fragment, shapeOf, unpack } from '../../outer/fragments/fragments.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, isStored } from '../../util/floats.ts';
 import type { Assignment } from '../core/trainer-interface.ts';

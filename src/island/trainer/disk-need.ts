@@ -1,8 +1,8 @@
 /** The disk space that a run takes on an island. */
 
-import { MIN_QUANTIZED_PARAMETERS } from '../../model-layout/layout.ts';
-import { NF4_BYTES } from '../../plan/engine-memory.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import { NF4_BYTES } from '../../api/plan/engine-memory.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { MIN_QUANTIZED_PARAMETERS } from '../../ml/layout/layout.ts';
 import { MAX_ISLAND_CHECKPOINTS } from './checkpoint.ts';
 
 /** Parameters, two moments and the codec's residual, in float32. */

@@ -1,11 +1,11 @@
+import type { EngineReport } from '../../exchange/protocol/engine-report.ts';
 import type { Provider, Runtime } from '../../ml/engine/session.ts';
+import { quantizationOf } from '../../ml/layout/layout.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { isQuantized, type Quantization } from '../../ml/models/quantization.ts';
 import { countParameters, type ParameterArrays, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 import { fitStep, precisionOn, withFewRows } from '../../ml/training/fit-step.ts';
 import { Trainer, type TrainerOptions } from '../../ml/training/trainer.ts';
-import { quantizationOf } from '../../model-layout/layout.ts';
-import type { EngineReport } from '../../protocol/engine-report.ts';
 import { bytes, count } from '../../util/format.ts';
 import type { NoticeCode } from '../../util/notices.ts';
 import { islandBytes } from '../core/memory-need.ts';

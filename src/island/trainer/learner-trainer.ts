@@ -1,11 +1,11 @@
+import type { RlBatch } from '../../exchange/protocol/rl.ts';
+import { type DataSizes, learningRateAt } from '../../ml/layout/layout.ts';
 import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
 import { EmbeddedPolicy } from '../../ml/rl/embedded-policy.ts';
 import { learnFrom } from '../../ml/rl/grpo-learner.ts';
 import type { PolicyEngine } from '../../ml/rl/policy-engine.ts';
 import { countParameters, elementsOf, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
-import { type DataSizes, learningRateAt } from '../../model-layout/layout.ts';
-import type { RlBatch } from '../../protocol/rl.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, release, retain } from '../../util/floats.ts';
 import type { Assignment, KeptProgress, LearnedBatch } from '../core/trainer-interface.ts';

@@ -1,13 +1,13 @@
+import type { StepLedger } from '../../exchange/privacy/ledger/site-ledger.ts';
+import { digest } from '../../exchange/protocol/hash.ts';
+import { assignsWork } from '../../exchange/protocol/run-file/job.ts';
+import type { Job } from '../../exchange/protocol/run-file/run-file.ts';
+import { type DataSizes, modelOf, trainingOf } from '../../ml/layout/layout.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { countParameters, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
-import { type DataSizes, modelOf, trainingOf } from '../../model-layout/layout.ts';
-import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
-import { digest } from '../../protocol/hash.ts';
-import { assignsWork } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';

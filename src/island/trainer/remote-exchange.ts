@@ -1,8 +1,8 @@
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { type SliceBounds, slicesOf } from '../../outer/slices.ts';
-import type { MaskedUpdate, MaskingOptions } from '../../privacy/secure-sum/masked.ts';
-import type { CodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import { type SliceBounds, slicesOf } from '../../exchange/outer/slices.ts';
+import type { MaskedUpdate, MaskingOptions } from '../../exchange/privacy/secure-sum/masked.ts';
+import type { CodecName } from '../../exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../exchange/protocol/frame.ts';
 import { type Floats, freeNow, isStored, transferable } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from '../core/fragment-exchange.ts';

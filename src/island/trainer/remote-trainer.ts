@@ -1,6 +1,6 @@
-import type { DataOffer } from '../../protocol/delivery.ts';
-import type { RlBatch, RlPrompts } from '../../protocol/rl.ts';
-import type { SiteMetrics } from '../../protocol/site-metrics.ts';
+import type { DataOffer } from '../../exchange/protocol/delivery.ts';
+import type { RlBatch, RlPrompts } from '../../exchange/protocol/rl.ts';
+import type { SiteMetrics } from '../../exchange/protocol/site-metrics.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import type { RangePosition } from '../core/assigned-work.ts';

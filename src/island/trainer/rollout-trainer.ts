@@ -1,12 +1,12 @@
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
+import type { RlPrompts } from '../../exchange/protocol/rl.ts';
 import { weightBytes } from '../../ml/inference/generate.ts';
+import { type DataSizes, modelOf, quantizationOf } from '../../ml/layout/layout.ts';
 import { isLanguage, type LanguageConfig, parametersOf } from '../../ml/models/model.ts';
 import { DEFAULT_CACHE_BYTES, EmbeddedDecoder } from '../../ml/rl/embedded-decoder.ts';
 import { type BatchDecoder, type GenerationProgress, sampleGroups } from '../../ml/rl/group-generator.ts';
 import { countParameters, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
-import { type DataSizes, modelOf, quantizationOf } from '../../model-layout/layout.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import type { RlPrompts } from '../../protocol/rl.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, release, retain } from '../../util/floats.ts';
 import { bytes } from '../../util/format.ts';

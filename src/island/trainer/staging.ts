@@ -1,7 +1,7 @@
+import type { Fragment } from '../../exchange/outer/fragments/fragments.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { TrainerState } from '../../ml/training/trainer.ts';
 import type { HostBuffers } from '../../ml/training/training-engine.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
 
 const CHECKPOINT = 'checkpoint';
 const snapshotBuffer = (fragment: number): string => `snapshot ${fragment}`;

@@ -1,8 +1,8 @@
 import { z } from 'zod';
+import type { NoisySteps } from '../../exchange/privacy/differential/sampled-gaussian.ts';
+import type { StepLedger } from '../../exchange/privacy/ledger/site-ledger.ts';
+import { groupSteps } from '../../exchange/privacy/ledger/totals.ts';
 import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
-import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
-import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
-import { groupSteps } from '../../privacy/ledger/totals.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { IslandCheckpointStore } from './checkpoint.ts';

@@ -1,19 +1,19 @@
-import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
-import { fragmentsIn } from '../../outer/fragments/fragments.ts';
-import { Channel, type SendScheduler, type Socket } from '../../protocol/channel.ts';
-import type { Packed, PartialTransfer, Reception } from '../../protocol/frame.ts';
-import { InOrder } from '../../protocol/in-order.ts';
-import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { Manifest } from '../../protocol/manifest.ts';
+import type { BandwidthMeter } from '../../exchange/net/bandwidth-meter.ts';
+import { fragmentsIn } from '../../exchange/outer/fragments/fragments.ts';
+import { Channel, type SendScheduler, type Socket } from '../../exchange/protocol/channel.ts';
+import type { Packed, PartialTransfer, Reception } from '../../exchange/protocol/frame.ts';
+import { InOrder } from '../../exchange/protocol/in-order.ts';
+import type { LinkQuality } from '../../exchange/protocol/link-quality.ts';
+import type { Manifest } from '../../exchange/protocol/manifest.ts';
 import {
   type CoordinatorMessage,
   coordinatorMessageSchema,
   type IslandMessage,
   MAX_WELCOME_BYTES,
-} from '../../protocol/messages.ts';
-import { transferMetered } from '../../protocol/metered.ts';
-import { isFinalToIsland } from '../../protocol/refusal.ts';
-import { RELAY_IS_BACK } from '../../protocol/relay.ts';
+} from '../../exchange/protocol/messages.ts';
+import { transferMetered } from '../../exchange/protocol/metered.ts';
+import { isFinalToIsland } from '../../exchange/protocol/refusal.ts';
+import { RELAY_IS_BACK } from '../../exchange/protocol/relay.ts';
 import type { Incoming, SlicedUpdate } from '../core/platform.ts';
 import { maxDownloadBytes } from './download-limits.ts';
 import { type ExtendSocket, LINK_OVER, type SocketExtension } from './extension.ts';

@@ -1,7 +1,7 @@
-import { fragmentsIn } from '../../outer/fragments/fragments.ts';
-import type { Content } from '../../protocol/frame.ts';
-import { STATE_PART_BYTES } from '../../protocol/hand-over.ts';
-import type { Manifest } from '../../protocol/manifest.ts';
+import { fragmentsIn } from '../../exchange/outer/fragments/fragments.ts';
+import type { Content } from '../../exchange/protocol/frame.ts';
+import { STATE_PART_BYTES } from '../../exchange/protocol/hand-over.ts';
+import type { Manifest } from '../../exchange/protocol/manifest.ts';
 
 /** Size limits for downloads from the coordinator, derived from the manifest in the welcome message. */
 

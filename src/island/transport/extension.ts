@@ -1,5 +1,5 @@
-import type { Content, Packed, Transfer } from '../../protocol/frame.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { Content, Packed, Transfer } from '../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
 
 /** Lets a feature move uploads and downloads to another path, unseen by the session. One instance per connection. */
 export interface SocketExtension {

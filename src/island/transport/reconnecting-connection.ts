@@ -1,15 +1,15 @@
-import type { HeldBytes } from '../../protocol/cached-base.ts';
-import type { SendScheduler } from '../../protocol/channel.ts';
+import type { HeldBytes } from '../../exchange/protocol/cached-base.ts';
+import type { SendScheduler } from '../../exchange/protocol/channel.ts';
 import {
   MAX_PARTIAL_TRANSFERS,
   type Packed,
   type PartialTransfer,
   type Reception,
   type Sink,
-} from '../../protocol/frame.ts';
-import type { LinkQuality } from '../../protocol/link-quality.ts';
-import { ListeningClock } from '../../protocol/listening-clock.ts';
-import type { IslandMessage } from '../../protocol/messages.ts';
+} from '../../exchange/protocol/frame.ts';
+import type { LinkQuality } from '../../exchange/protocol/link-quality.ts';
+import { ListeningClock } from '../../exchange/protocol/listening-clock.ts';
+import type { IslandMessage } from '../../exchange/protocol/messages.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { CoordinatorConnection, Incoming, SlicedUpdate } from '../core/platform.ts';
 import { type ConnectionOptions, CoordinatorSocket, type OpenWire } from './coordinator-socket.ts';

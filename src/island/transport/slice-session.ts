@@ -1,5 +1,5 @@
-import type { SliceBounds } from '../../outer/slices.ts';
-import type { Content, Reception, Sink, Transfer } from '../../protocol/frame.ts';
+import type { SliceBounds } from '../../exchange/outer/slices.ts';
+import type { Content, Reception, Sink, Transfer } from '../../exchange/protocol/frame.ts';
 import { duration } from '../../util/format.ts';
 import type { SlicedExchange } from '../core/trainer-interface.ts';
 

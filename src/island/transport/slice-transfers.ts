@@ -1,10 +1,10 @@
 import pLimit, { type LimitFunction } from 'p-limit';
-import { encodedBytes } from '../../outer/codecs/numbers.ts';
-import { type SliceBounds, slicesOf } from '../../outer/slices.ts';
-import type { SendScheduler } from '../../protocol/channel.ts';
-import { codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import { sliceHash, slicesHash } from '../../protocol/slices.ts';
+import { encodedBytes } from '../../exchange/outer/codecs/numbers.ts';
+import { type SliceBounds, slicesOf } from '../../exchange/outer/slices.ts';
+import type { SendScheduler } from '../../exchange/protocol/channel.ts';
+import { codecParts, type NumberCodecName } from '../../exchange/protocol/codec-names.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
+import { sliceHash, slicesHash } from '../../exchange/protocol/slices.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { SlicedUpdate } from '../core/platform.ts';

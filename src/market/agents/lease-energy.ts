@@ -1,5 +1,5 @@
 import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
-import { sourceShares } from '../../report/energy-text.ts';
+import { sourceShares } from '../../coordinator/report/energy-text.ts';
 import { gramsCO2e, watthours } from '../../util/format.ts';
 import type { LeaseEnergy } from '../core/model/terms.ts';
 

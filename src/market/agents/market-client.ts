@@ -1,10 +1,16 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
-import { isLoopback } from '../../net/address.ts';
-import { type Address, addressOfUrl, type JsonRequest, requestJson, UnreachableError } from '../../net/http-client.ts';
-import { YoungConnections } from '../../net/young-connections.ts';
-import type { Identity } from '../../protocol/identity.ts';
-import { outdatedPeerError } from '../../protocol/versions.ts';
+import { isLoopback } from '../../exchange/net/address.ts';
+import {
+  type Address,
+  addressOfUrl,
+  type JsonRequest,
+  requestJson,
+  UnreachableError,
+} from '../../exchange/net/http-client.ts';
+import { YoungConnections } from '../../exchange/net/young-connections.ts';
+import type { Identity } from '../../exchange/protocol/identity.ts';
+import { outdatedPeerError } from '../../exchange/protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
 import type { StoredJournalRecord } from '../core/ledger/journal.ts';

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { digest, hex } from '../../protocol/hash.ts';
-import { type Identity, isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../protocol/identity.ts';
+import { digest, hex } from '../../exchange/protocol/hash.ts';
+import { type Identity, isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../exchange/protocol/identity.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { excessOf, issuesWantedOf, REQUEST_LIMITS } from '../../util/bounded-json.ts';
 import { HelioError } from '../../util/errors.ts';

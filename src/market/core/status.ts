@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { ExplainedStatus } from '../../exchange/protocol/status.ts';
 import { escrowOf } from './ledger/accounts.ts';
 import { availableMicro } from './ledger/ledger.ts';
 import { formatCredits } from './ledger/money.ts';

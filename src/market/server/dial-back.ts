@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net';
-import { addressOfUrl } from '../../net/http-client.ts';
+import { addressOfUrl } from '../../exchange/net/http-client.ts';
 import { DIRECT } from '../../util/http/transport.ts';
 import type { DialBack, Reachability } from './schema.ts';
 

@@ -1,10 +1,10 @@
 import path from 'node:path';
-import { loadOrCreateIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../coordinator/config/identity-file.ts';
 import { openPostgres } from '../../coordinator/store/postgres.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
-import { type Rate, RateByAddress } from '../../net/limits.ts';
-import { type Identity, isSignedBy } from '../../protocol/identity.ts';
-import { isGenuine } from '../../protocol/receipts.ts';
+import { type Rate, RateByAddress } from '../../exchange/net/limits.ts';
+import { type Identity, isSignedBy } from '../../exchange/protocol/identity.ts';
+import { isGenuine } from '../../exchange/protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import type { MarketContext } from '../core/handlers/context.ts';

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { PREFERENCES } from '../../protocol/run-file/market.ts';
-import { explainedStatusSchema } from '../../protocol/status.ts';
+import { PREFERENCES } from '../../exchange/protocol/run-file/market.ts';
+import { explainedStatusSchema } from '../../exchange/protocol/status.ts';
 import { CONDITIONS } from '../core/matching/screen.ts';
 import { HEALTH_STATES, machineHealthSchema } from '../core/model/health.ts';
 import { MACHINE_STATES, PROVIDER_MODES } from '../core/model/machines.ts';

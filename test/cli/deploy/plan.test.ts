@@ -5,8 +5,8 @@ import path from 'node:path';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { PLAN_DEFAULTS, planResultOf, planTraining } from '../../../src/api/plan.ts';
 import { deployPlan } from '../../../src/cli/deploy/plan-command.ts';
-import { checkOuter } from '../../../src/config/checks/outer-checks.ts';
-import { readRunFile } from '../../../src/config/run-file.ts';
+import { checkOuter } from '../../../src/coordinator/config/checks/outer-checks.ts';
+import { readRunFile } from '../../../src/coordinator/config/run-file.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-deploy-plan-'));
 afterAll(() => rmSync(folder, { recursive: true }));

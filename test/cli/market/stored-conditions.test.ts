@@ -4,7 +4,7 @@ import { Command } from 'commander';
 import { expect, it } from 'vitest';
 import { withConditions } from '../../../src/cli/common/arguments.ts';
 import { storeConditions, withStoredConditions } from '../../../src/cli/market/stored-conditions.ts';
-import { scratch } from '../../run-folder/energy-records.ts';
+import { scratch } from '../../coordinator/run-folder/energy-records.ts';
 
 const TYPED = [
   '--max-carbon 0 --max-price 0.5 --prefer price --min-speed 100 --min-uplink 0.8Mbit/s --min-reliability 0.8',

@@ -4,11 +4,11 @@ import path from 'node:path';
 import { generate } from 'selfsigned';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { metersFrom } from '../../../src/cli/provide/meter-options.ts';
-import { openNamedMeter, type Settings } from '../../../src/meters/index.ts';
-import type { MeterEntry } from '../../../src/meters/setting-files.ts';
-import { readSecretFile } from '../../../src/meters/setting-files.ts';
-import { webSocketUrls } from '../../../src/meters/transport/home-assistant-address.ts';
-import { readSiteFile } from '../../../src/provider/site-file.ts';
+import { openNamedMeter, type Settings } from '../../../src/energy/meters/index.ts';
+import type { MeterEntry } from '../../../src/energy/meters/setting-files.ts';
+import { readSecretFile } from '../../../src/energy/meters/setting-files.ts';
+import { webSocketUrls } from '../../../src/energy/meters/transport/home-assistant-address.ts';
+import { readSiteFile } from '../../../src/energy/provider/site-file.ts';
 import { run } from '../../e2e/command.ts';
 import { type FakeOptions, homeAssistant } from '../../services/home-assistant.ts';
 

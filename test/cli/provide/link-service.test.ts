@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { joinAsService, type ServiceAttempt } from '../../../src/cli/provide/link-service.ts';
-import { FINAL_STATUSES } from '../../../src/provider/service/definition.ts';
+import { FINAL_STATUSES } from '../../../src/energy/provider/service/definition.ts';
 import { type ErrorCode, HelioError } from '../../../src/util/errors.ts';
 
 const statusAfter = (join: ServiceAttempt['join'], more: Partial<ServiceAttempt> = {}): Promise<number> =>

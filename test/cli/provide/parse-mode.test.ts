@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { commandSchema } from '../../../src/api-schemas/commands.ts';
+import { commandSchema } from '../../../src/api/schemas/commands.ts';
 import { parseMode } from '../../../src/cli/provide/quantities.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
 

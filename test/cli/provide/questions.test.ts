@@ -4,8 +4,8 @@ import { parsePlace } from '../../../src/cli/provide/location.ts';
 import { previewOf } from '../../../src/cli/provide/preview.ts';
 import { type Answers, askAll, type Flags } from '../../../src/cli/provide/questions.ts';
 import { openTerminal } from '../../../src/cli/provide/terminal.ts';
+import { siteText } from '../../../src/energy/provider/setup/site-text.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
-import { siteText } from '../../../src/provider/setup/site-text.ts';
 
 /** Answers the questions with lines that are all typed ahead. */
 async function typed(lines: readonly string[], flags: Flags = { timeZone: 'UTC' }) {

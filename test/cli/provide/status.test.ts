@@ -6,10 +6,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { status } from '../../../src/cli/commands/status.ts';
-import { explainedStatus } from '../../../src/protocol/status.ts';
-import { readSiteFile } from '../../../src/provider/site-file.ts';
-import { OverviewReader, runningStatus } from '../../../src/provider-page/overview.ts';
-import { writePageAddress } from '../../../src/provider-page/page-address.ts';
+import { readSiteFile } from '../../../src/energy/provider/site-file.ts';
+import { OverviewReader, runningStatus } from '../../../src/energy/provider-page/overview.ts';
+import { writePageAddress } from '../../../src/energy/provider-page/page-address.ts';
+import { explainedStatus } from '../../../src/exchange/protocol/status.ts';
 
 /** A machine whose island was started with `join --site`, with a file outside the state folder. */
 function machine(hasEnded: boolean) {

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
-import { decodeAll } from '../../../src/outer/codecs/codec.ts';
-import { codecFor } from '../../../src/outer/codecs/index.ts';
-import { packUpdate, packWhole } from '../../../src/outer/encoded-fragment.ts';
-import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
-import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';
+import { decodeAll } from '../../../src/exchange/outer/codecs/codec.ts';
+import { codecFor } from '../../../src/exchange/outer/codecs/index.ts';
+import { packUpdate, packWhole } from '../../../src/exchange/outer/encoded-fragment.ts';
+import type { Fragment } from '../../../src/exchange/outer/fragments/fragments.ts';
+import { STRATEGIES, type Strategy } from '../../../src/exchange/outer/strategies.ts';
 
 const fragment: Fragment = { index: 0, elements: 4, tensors: [{ name: 'w', elements: 4, role: 'other' }] };
 const weights = ['a', 'b'].map((island) => ({ island, weight: 1 }));

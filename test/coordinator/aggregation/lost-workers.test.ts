@@ -4,10 +4,14 @@ import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads
 import type { MergeWorkers } from '../../../src/coordinator/aggregation/merge-worker.ts';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { workerGroup } from '../../../src/coordinator/aggregation/worker-group.ts';
+import {
+  openCheckpoint,
+  saveCheckpoint,
+  saveRestorePoint,
+} from '../../../src/coordinator/run/checkpoints/run-checkpoint.ts';
 import { type BlobStore, hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { blobsOfMerge, type LoggedMerge } from '../../../src/coordinator/store/merge-log.ts';
-import { openCheckpoint, saveCheckpoint, saveRestorePoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
 import { scratch } from '../../e2e/command.ts';
 import { IS_SOAK } from '../../soak.ts';
 import { FRAGMENTS, initialOf, localWorkers, memoryBlobs, SETTINGS, stateOf, updateOf } from './sliced-run.ts';

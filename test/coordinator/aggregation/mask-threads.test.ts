@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { needsMaskThreads, sumMasksInThreads } from '../../../src/coordinator/aggregation/mask-threads.ts';
-import { addMasks, type Mask } from '../../../src/privacy/secure-sum/masks.ts';
+import { addMasks, type Mask } from '../../../src/exchange/privacy/secure-sum/masks.ts';
 
 const masks = Array.from(
   { length: 5 },

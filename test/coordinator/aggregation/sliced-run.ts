@@ -5,12 +5,12 @@ import { SliceWorker } from '../../../src/coordinator/aggregation/slice-worker.t
 import { STATE_PARTS } from '../../../src/coordinator/aggregation/state-pieces.ts';
 import type { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { type BlobStore, hashOf } from '../../../src/coordinator/store/blobs.ts';
-import { cutNumbers, encodeNumbers } from '../../../src/outer/codecs/numbers.ts';
-import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
-import { slicesOf } from '../../../src/outer/slices.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
-import type { NumberCodecName } from '../../../src/protocol/codec-names.ts';
-import type { EncodedFragment } from '../../../src/protocol/frame.ts';
+import { cutNumbers, encodeNumbers } from '../../../src/exchange/outer/codecs/numbers.ts';
+import type { Fragment } from '../../../src/exchange/outer/fragments/fragments.ts';
+import { slicesOf } from '../../../src/exchange/outer/slices.ts';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
+import type { NumberCodecName } from '../../../src/exchange/protocol/codec-names.ts';
+import type { EncodedFragment } from '../../../src/exchange/protocol/frame.ts';
 
 /** Far less than a run file allows, but whole codec blocks. */
 export const SLICE = 1_024;

@@ -1,21 +1,21 @@
-/** Expected values come from `Aggregation` on whole fragments, which `test/outer` checks against references. */
+/** Expected values come from `Aggregation` on whole fragments, which `test/exchange/outer` checks against references. */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type MergeHosting,
   type SentSlice,
   WorkerAggregation,
 } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
+import { parseRunFile, resolveJob } from '../../../src/coordinator/config/run-file.ts';
+import { openCheckpoint, readModel, saveCheckpoint } from '../../../src/coordinator/run/checkpoints/run-checkpoint.ts';
+import { slicingNotices } from '../../../src/coordinator/run/lifecycle/load-state.ts';
+import { sharedJob } from '../../../src/coordinator/run/prepare/shared-job.ts';
 import { hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { blobsOfMerge, type LoggedMerge, mergeLogSchema } from '../../../src/coordinator/store/merge-log.ts';
-import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
-import { sliceElementsOf } from '../../../src/outer/slices.ts';
-import type { NumberCodecName } from '../../../src/protocol/codec-names.ts';
-import { contentHash } from '../../../src/protocol/hash.ts';
-import { openCheckpoint, readModel, saveCheckpoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
-import { slicingNotices } from '../../../src/run/lifecycle/load-state.ts';
-import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import type { Fragment } from '../../../src/exchange/outer/fragments/fragments.ts';
+import { sliceElementsOf } from '../../../src/exchange/outer/slices.ts';
+import type { NumberCodecName } from '../../../src/exchange/protocol/codec-names.ts';
+import { contentHash } from '../../../src/exchange/protocol/hash.ts';
 import { scratch } from '../../e2e/command.ts';
 import {
   FRAGMENTS,

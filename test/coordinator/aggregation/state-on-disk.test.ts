@@ -4,9 +4,9 @@ import { STATE_PARTS } from '../../../src/coordinator/aggregation/state-pieces.t
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import { WholeFragments } from '../../../src/coordinator/server/whole-fragments.ts';
 import { hashOf } from '../../../src/coordinator/store/blobs.ts';
-import { encodeNumbers } from '../../../src/outer/codecs/numbers.ts';
-import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
+import { encodeNumbers } from '../../../src/exchange/outer/codecs/numbers.ts';
+import type { Fragment } from '../../../src/exchange/outer/fragments/fragments.ts';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
 import { PIECE_ELEMENTS } from '../../../src/util/floats.ts';
 import { countLargeArrays, testDisk } from '../../util/on-disk.ts';
 

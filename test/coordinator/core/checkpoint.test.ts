@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
+import { describeRecord } from '../../../src/coordinator/report/describe-record.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { describeRecord } from '../../../src/report/describe-record.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 

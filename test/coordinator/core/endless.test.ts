@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { ENDLESS_STEPS } from '../../../src/protocol/run-file/endless.ts';
+import { ENDLESS_STEPS } from '../../../src/exchange/protocol/run-file/endless.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { seeds } from '../../soak.ts';
 import { Numbers } from '../numbers.ts';

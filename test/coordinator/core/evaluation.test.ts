@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES, type LieName } from '../liars.ts';
 import { SHAPE, settingsFor, World, type WorldOptions } from '../world.ts';

@@ -3,9 +3,9 @@ import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { encodeNumbers } from '../../../src/outer/codecs/numbers.ts';
-import type { OuterSettings } from '../../../src/outer/settings.ts';
-import { upCodecsOf } from '../../../src/outer/up-codecs.ts';
+import { encodeNumbers } from '../../../src/exchange/outer/codecs/numbers.ts';
+import type { OuterSettings } from '../../../src/exchange/outer/settings.ts';
+import { upCodecsOf } from '../../../src/exchange/outer/up-codecs.ts';
 import { FRAGMENT } from '../hosted.ts';
 import { settingsFor } from '../world.ts';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { OuterSettings } from '../../../src/outer/settings.ts';
+import type { OuterSettings } from '../../../src/exchange/outer/settings.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 

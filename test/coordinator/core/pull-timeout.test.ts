@@ -4,9 +4,9 @@ import type { Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { timedOutPulls } from '../../../src/coordinator/core/merge/pull.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
-import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
-import { contentHash } from '../../../src/protocol/hash.ts';
-import { updateText } from '../../../src/protocol/identity.ts';
+import { encodeFrames, joined } from '../../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../../src/exchange/protocol/hash.ts';
+import { updateText } from '../../../src/exchange/protocol/identity.ts';
 import { hosted, Puppet, RUN } from '../hosted.ts';
 import { settingsFor } from '../world.ts';
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
-import { packWhole } from '../../../src/outer/encoded-fragment.ts';
-import { cutIntoFragments } from '../../../src/outer/fragments/fragments.ts';
+import { packWhole } from '../../../src/exchange/outer/encoded-fragment.ts';
+import { cutIntoFragments } from '../../../src/exchange/outer/fragments/fragments.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { SHAPE, settingsFor, World } from '../world.ts';
 

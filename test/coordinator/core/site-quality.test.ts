@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { allIslands } from '../../../src/coordinator/core/membership/roster.ts';
-import type { OuterSettings } from '../../../src/outer/settings.ts';
+import type { OuterSettings } from '../../../src/exchange/outer/settings.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { STRATEGIES } from '../../../src/exchange/outer/strategies.ts';
 import type { IslandEffect } from '../../../src/island/core/state.ts';
-import { STRATEGIES } from '../../../src/outer/strategies.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { SHAPE, settingsFor, World } from '../world.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { combineParts } from '../../../src/coordinator/core/validation/evaluation-answers.ts';
 import type { EvaluationPart } from '../../../src/coordinator/core/validation/evaluation-state.ts';
-import { describeRecord } from '../../../src/report/describe-record.ts';
+import { describeRecord } from '../../../src/coordinator/report/describe-record.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES } from '../liars.ts';
 import { settingsFor, World } from '../world.ts';

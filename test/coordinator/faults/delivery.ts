@@ -1,11 +1,11 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
-import type { Summary } from '../../../src/report/summary.ts';
-import type { KeptModel } from '../../../src/run/checkpoints/best-model.ts';
-import { chooseResult } from '../../../src/run/faults/choose-result.ts';
-import { reportUndecided } from '../../../src/run/faults/earlier-model.ts';
-import { NotFiniteError, withMeasuredLoss } from '../../../src/run/faults/measured-loss.ts';
+import type { Summary } from '../../../src/coordinator/report/summary.ts';
+import type { KeptModel } from '../../../src/coordinator/run/checkpoints/best-model.ts';
+import { chooseResult } from '../../../src/coordinator/run/faults/choose-result.ts';
+import { reportUndecided } from '../../../src/coordinator/run/faults/earlier-model.ts';
+import { NotFiniteError, withMeasuredLoss } from '../../../src/coordinator/run/faults/measured-loss.ts';
 import { type Example, evaluate, PARAMETERS } from './network.ts';
 import type { SimulatedSetup } from './run-files.ts';
 import { type SimulatedHost, weightsOf } from './simulated-host.ts';

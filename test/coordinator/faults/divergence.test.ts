@@ -5,7 +5,7 @@ import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { LoggedStateMachine } from '../../../src/coordinator/logged-state-machine.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import type { RunStore } from '../../../src/coordinator/store/run-store.ts';
-import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
+import { NO_PROGRESS } from '../../../src/exchange/protocol/messages.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from '../world.ts';
 

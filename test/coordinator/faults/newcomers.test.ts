@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
-import { CAPABILITIES } from '../../../src/protocol/versions.ts';
+import { CAPABILITIES } from '../../../src/exchange/protocol/versions.ts';
 import type { Volunteer } from './fleets.ts';
 import { setupOf } from './run-files.ts';
 import { between, faulty, mergedIn, PRIVATE, PUBLIC, recordsOf, run, sound } from './scenarios.ts';

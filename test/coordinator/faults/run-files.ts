@@ -1,13 +1,13 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { resolveRunFile } from '../../../src/config/run-file.ts';
+import { resolveRunFile } from '../../../src/coordinator/config/run-file.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
+import { settingsOf } from '../../../src/coordinator/run/prepare/coordinator-settings.ts';
+import { prepareExternal } from '../../../src/coordinator/run/prepare/external/prepare-external.ts';
+import { type PreparedRun, prepareRun } from '../../../src/coordinator/run/prepare/prepare-run.ts';
 import { writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
 import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
-import { settingsOf } from '../../../src/run/prepare/coordinator-settings.ts';
-import { prepareExternal } from '../../../src/run/prepare/external/prepare-external.ts';
-import { type PreparedRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { BATCH, examplesOf, HIDDEN, INPUTS, initialWeights, PARAMETERS } from './network.ts';
 

@@ -6,13 +6,13 @@ import type { WorkerAggregation } from '../../../src/coordinator/aggregation/wor
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import type { RollbackControl } from '../../../src/coordinator/features/rollback/server.ts';
+import { BestModel } from '../../../src/coordinator/run/checkpoints/best-model.ts';
+import { StoredRestorePoints } from '../../../src/coordinator/run/checkpoints/stored-restore-points.ts';
+import { initialParameters } from '../../../src/coordinator/run/prepare/parameters.ts';
 import type { BlobStore } from '../../../src/coordinator/store/blobs.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import type { ParameterArrays } from '../../../src/ml/tensor/parameters.ts';
-import { BestModel } from '../../../src/run/checkpoints/best-model.ts';
-import { StoredRestorePoints } from '../../../src/run/checkpoints/stored-restore-points.ts';
-import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { FOLDER, type SimulatedSetup } from './run-files.ts';
 
 /** The product's aggregation, store, saved models and rollback, in memory and in one thread. */

@@ -1,7 +1,7 @@
 /** Runs without a faulty island. The reference is the same run without fault handling. */
 import { describe, expect, it } from 'vitest';
 import { runStepOf } from '../../../src/coordinator/core/state.ts';
-import { chooseResult } from '../../../src/run/faults/choose-result.ts';
+import { chooseResult } from '../../../src/coordinator/run/faults/choose-result.ts';
 import { seeds } from '../../soak.ts';
 import type { Volunteer } from './fleets.ts';
 import { evaluate } from './network.ts';

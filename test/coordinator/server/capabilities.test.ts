@@ -1,12 +1,12 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { BaseOffer } from '../../../src/exchange/protocol/base-offer.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
+import { CAPABILITIES } from '../../../src/exchange/protocol/versions.ts';
 import { helloOf } from '../../../src/island/core/handshake.ts';
 import type { IslandPlatform } from '../../../src/island/core/platform.ts';
 import { openWebSocket } from '../../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../../src/island/transport/reconnecting-connection.ts';
-import type { BaseOffer } from '../../../src/protocol/base-offer.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { CAPABILITIES } from '../../../src/protocol/versions.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { largeJob } from '../../island/large-job.ts';
 import { hosted, Puppet, RUN } from '../hosted.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { allIslands } from '../../../src/coordinator/core/membership/roster.ts';
-import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
+import { type Identity, newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { type Random, seededRandom } from '../../../src/util/random.ts';
 import { ADMIN, FRESH, type Hosted, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
 import { checkTallies } from '../tallies.ts';

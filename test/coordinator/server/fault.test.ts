@@ -5,7 +5,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { faultOf } from '../../../src/coordinator/server/fault.ts';
-import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
+import { type Identity, newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { FRAGMENT, type Hosted, hosted, Puppet } from '../hosted.ts';
 import { settingsFor } from '../world.ts';

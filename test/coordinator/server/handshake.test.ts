@@ -5,7 +5,7 @@ import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { JoinRequests } from '../../../src/coordinator/server/join-requests.ts';
 import { NewNames } from '../../../src/coordinator/server/new-names.ts';
 import type { Hello, Peer } from '../../../src/coordinator/server/peer.ts';
-import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
+import { type Identity, newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { ADMIN, FRAGMENT, FRESH, type Hosted, hosted, Puppet } from '../hosted.ts';
 import { settingsFor } from '../world.ts';
 

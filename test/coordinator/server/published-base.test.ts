@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { contentHash } from '../../../src/protocol/hash.ts';
-import { CAPABILITIES } from '../../../src/protocol/versions.ts';
+import { contentHash } from '../../../src/exchange/protocol/hash.ts';
+import { CAPABILITIES } from '../../../src/exchange/protocol/versions.ts';
 import { largeJob } from '../../island/large-job.ts';
 import { hosted, Puppet } from '../hosted.ts';
 

@@ -4,10 +4,16 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { islandStatusOf } from '../../../src/coordinator/api/island-status.ts';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { keysOf } from '../../../src/coordinator/core/persistent-map.ts';
-import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
-import { contentHash } from '../../../src/protocol/hash.ts';
-import { helloText, type Identity, isSignedBy, newIdentity, updateText } from '../../../src/protocol/identity.ts';
-import { isGenuine, receiptText } from '../../../src/protocol/receipts.ts';
+import { encodeFrames, joined } from '../../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../../src/exchange/protocol/hash.ts';
+import {
+  helloText,
+  type Identity,
+  isSignedBy,
+  newIdentity,
+  updateText,
+} from '../../../src/exchange/protocol/identity.ts';
+import { isGenuine, receiptText } from '../../../src/exchange/protocol/receipts.ts';
 import { heldBytes } from '../../held-bytes.ts';
 import { cases } from '../../soak.ts';
 import { ADMIN, type Hosted, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';

@@ -8,9 +8,9 @@ import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads
 import { lateOf } from '../../../src/coordinator/core/merge/late-updates.ts';
 import { entryOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
-import { connectionLimits } from '../../../src/net/limits.ts';
-import { updateText } from '../../../src/protocol/identity.ts';
-import type { CoordinatorMessage } from '../../../src/protocol/messages.ts';
+import { connectionLimits } from '../../../src/exchange/net/limits.ts';
+import { updateText } from '../../../src/exchange/protocol/identity.ts';
+import type { CoordinatorMessage } from '../../../src/exchange/protocol/messages.ts';
 import { passingChecks } from '../../shared/step-checks.ts';
 import { FIRST_UPDATE, type Hosted, helloOf, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
 

@@ -2,8 +2,8 @@ import { afterEach, expect, it } from 'vitest';
 import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import type { Peer } from '../../../src/coordinator/server/peer.ts';
 import { UpdateReceiver } from '../../../src/coordinator/server/update-receiver.ts';
-import { type Content, encodeFrames, joined } from '../../../src/protocol/frame.ts';
-import { contentHash } from '../../../src/protocol/hash.ts';
+import { type Content, encodeFrames, joined } from '../../../src/exchange/protocol/frame.ts';
+import { contentHash } from '../../../src/exchange/protocol/hash.ts';
 import { heldBytes } from '../../held-bytes.ts';
 import { FIRST_UPDATE, type Hosted, hosted, Puppet } from '../hosted.ts';
 

@@ -6,17 +6,17 @@ import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { findPostgres } from '../../../scripts/install/postgres.mjs';
 import type { Event } from '../../../src/coordinator/core/events.ts';
+import { storedBans } from '../../../src/coordinator/run/market/bans.ts';
+import { runIdentity } from '../../../src/coordinator/run-folder/run-identity.ts';
 import { openPostgres } from '../../../src/coordinator/store/postgres.ts';
 import type { RetryPolicy } from '../../../src/coordinator/store/retry.ts';
 import { SessionPool } from '../../../src/coordinator/store/session-pool.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { addRun, makeTables } from '../../../src/host/failover/tables.ts';
-import { storedBans } from '../../../src/run/market/bans.ts';
-import { runIdentity } from '../../../src/run-folder/run-identity.ts';
-import { scratch } from '../../run-folder/energy-records.ts';
 import { type PostgresServer, startPostgres } from '../../services/postgres.ts';
 import { FaultProxy } from '../../shared/fault-proxy.ts';
 import { cases } from '../../soak.ts';
+import { scratch } from '../run-folder/energy-records.ts';
 import { settingsFor } from '../world.ts';
 
 /**

@@ -12,7 +12,7 @@ import type { RunStore } from '../../../src/coordinator/store/run-store.ts';
 import { prune } from '../../../src/coordinator/store/series.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { type DroppedTelemetry, Telemetry } from '../../../src/coordinator/store/telemetry.ts';
-import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
+import { NO_PROGRESS } from '../../../src/exchange/protocol/messages.ts';
 import { cases } from '../../soak.ts';
 import { storePlaces } from '../places.ts';
 

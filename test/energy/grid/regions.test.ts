@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { regionAt } from '../../../src/energy/grid/regions.ts';
-import { findTown, townsAround } from '../../../src/provider/setup/towns.ts';
+import { findTown, townsAround } from '../../../src/energy/provider/setup/towns.ts';
 
 it('agrees with GeoNames on which towns are in California and in Great Britain', () => {
   const towns = townsAround({ latitudeDeg: 0, longitudeDeg: 0 }, 1_000, Number.POSITIVE_INFINITY).largest;

@@ -5,7 +5,7 @@ import { type Decision, decide } from '../../../src/energy/policy/decide.ts';
 import { type Policy, policySchema } from '../../../src/energy/policy/policy-schema.ts';
 import { newMemory, type PolicyMemory, type SiteForecast, type SiteNow } from '../../../src/energy/policy/site-now.ts';
 import { seriesOf } from '../../../src/energy/series.ts';
-import { REASONS } from '../../../src/protocol/status.ts';
+import { REASONS } from '../../../src/exchange/protocol/status.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 
 const MINUTE = 60_000;

@@ -1,9 +1,9 @@
+import { uniform } from '../../../src/api/simulate/core/random.ts';
 import { balanceInto, emptyFlows, emptyStep, householdShare, importWh } from '../../../src/energy/home/index.ts';
 import { type Decision, decide, newMemory, type SiteNow } from '../../../src/energy/policy/index.ts';
 import { homeOf } from '../../../src/energy/site/home.ts';
 import { minTrainPowerW } from '../../../src/energy/site/site-file.ts';
 import type { Site } from '../../../src/energy/site/site-schema.ts';
-import { uniform } from '../../../src/simulate/core/random.ts';
 
 /**
  * A home in steps of two seconds whose meters hide curtailed power. The policy sees only what the inverter delivers,

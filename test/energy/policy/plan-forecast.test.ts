@@ -6,7 +6,7 @@ import { shareOf } from '../../../src/energy/policy/plan-forecast.ts';
 import { MODES, type Policy, policySchema } from '../../../src/energy/policy/policy-schema.ts';
 import { newMemory, type SiteForecast, type SiteNow } from '../../../src/energy/policy/site-now.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
-import { type GridPlan, islandForecastSchema } from '../../../src/protocol/forecast.ts';
+import { type GridPlan, islandForecastSchema } from '../../../src/exchange/protocol/forecast.ts';
 
 /** A Tuesday, 12:30 in Berlin. */
 const NOW = Date.UTC(2026, 5, 16, 10, 30);

@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { parseHomes } from '../../../src/api/simulate/homes/homes-file.ts';
+import { PolicyHome } from '../../../src/api/simulate/world/island-home.ts';
 import { previewOf } from '../../../src/cli/provide/preview.ts';
 import { askAll } from '../../../src/cli/provide/questions.ts';
 import { type EnergyInterval, totalsOfRecord } from '../../../src/energy/accounting/index.ts';
@@ -10,15 +12,13 @@ import {
   type SiteNow,
   shareOf,
 } from '../../../src/energy/policy/index.ts';
+import { SiteEnergyAccounting } from '../../../src/energy/provider/energy-log/accounting.ts';
+import { siteText } from '../../../src/energy/provider/setup/site-text.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { homeOf } from '../../../src/energy/site/home.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
 import type { Site } from '../../../src/energy/site/site-schema.ts';
-import { energyTotalsSchema } from '../../../src/protocol/energy.ts';
-import { SiteEnergyAccounting } from '../../../src/provider/energy-log/accounting.ts';
-import { siteText } from '../../../src/provider/setup/site-text.ts';
-import { parseHomes } from '../../../src/simulate/homes/homes-file.ts';
-import { PolicyHome } from '../../../src/simulate/world/island-home.ts';
+import { energyTotalsSchema } from '../../../src/exchange/protocol/energy.ts';
 import { liveIn, noisyHousehold, type Scenario } from './hidden-curtailment.ts';
 
 const NOON_MS = Date.UTC(2026, 5, 21, 12);

@@ -4,7 +4,7 @@ import { shareOf } from '../../../src/energy/policy/plan-forecast.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
 import { planRun } from '../../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
-import { islandForecastSchema } from '../../../src/protocol/forecast.ts';
+import { islandForecastSchema } from '../../../src/exchange/protocol/forecast.ts';
 
 it('prices in dong reach the plan, in a message that a released coordinator accepts', () => {
   const nowMs = Date.UTC(2026, 5, 16, 10);

@@ -3,7 +3,7 @@ import { criticalIslands, speedupOf } from '../../../src/energy/schedule/returns
 import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/run-plan.ts';
 import { standbyEndMs } from '../../../src/energy/schedule/standby.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
-import { gridPlanSchema, type IslandForecast } from '../../../src/protocol/forecast.ts';
+import { gridPlanSchema, type IslandForecast } from '../../../src/exchange/protocol/forecast.ts';
 
 /** The progress of a run, in the tokens that one island needs for the same loss. */
 function progressAfter(islands: number, steps: number, tokensPerStep: number, isLora = false): number {

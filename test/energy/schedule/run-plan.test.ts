@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
-import { type IslandForecast, islandForecastSchema } from '../../../src/protocol/forecast.ts';
+import { type IslandForecast, islandForecastSchema } from '../../../src/exchange/protocol/forecast.ts';
 
 const START_S = 1_790_000_000 - (1_790_000_000 % 3600);
 const START_MS = 1000 * START_S;

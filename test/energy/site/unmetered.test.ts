@@ -1,15 +1,15 @@
 import { describe, expect, it } from 'vitest';
+import { SimulatedHome } from '../../../src/api/simulate/homes/home.ts';
+import { MeterSet } from '../../../src/energy/meters/index.ts';
 import { decide, newMemory, shareOf } from '../../../src/energy/policy/index.ts';
+import { MeasuredSite } from '../../../src/energy/provider/inputs/measured-site.ts';
+import { expectedSlots } from '../../../src/energy/provider/setup/day-forecast.ts';
+import { type Slot, simulateSite } from '../../../src/energy/provider/setup/simulate-site.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { GridEstimate } from '../../../src/energy/site/grid-estimate.ts';
 import { loadForecast } from '../../../src/energy/site/home.ts';
 import { type Site, type SiteFile, siteSchema } from '../../../src/energy/site/site-schema.ts';
 import { assumedWeather, modelledPvW, plantOf, pvForecast } from '../../../src/energy/site/solar.ts';
-import { MeterSet } from '../../../src/meters/index.ts';
-import { MeasuredSite } from '../../../src/provider/inputs/measured-site.ts';
-import { expectedSlots } from '../../../src/provider/setup/day-forecast.ts';
-import { type Slot, simulateSite } from '../../../src/provider/setup/simulate-site.ts';
-import { SimulatedHome } from '../../../src/simulate/homes/home.ts';
 
 /** Homes in Munich without a meter. The truth is a simulated home whose sun and load differ from the site file's. */
 

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { RunCommand } from '../../../src/api-schemas/commands.ts';
-import type { Run } from '../../../src/api-schemas/runs.ts';
+import type { RunCommand } from '../../../src/api/schemas/commands.ts';
+import type { Run } from '../../../src/api/schemas/runs.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 
 import { apiOver, newRuns, writeRun } from './fixtures.ts';
@@ -177,7 +177,7 @@ describe('a cross-site request', () => {
 
 /** The folder's runs, made to look live. */
 async function acting(acted: RunCommand[]) {
-  const { EndedRuns } = await import('../../../src/run/views/ended-runs.ts');
+  const { EndedRuns } = await import('../../../src/coordinator/run/views/ended-runs.ts');
   const ended = new EndedRuns(runs);
   return {
     list: () => ended.list(),

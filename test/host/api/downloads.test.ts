@@ -2,10 +2,10 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } fr
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { readRunFile } from '../../../src/config/run-file.ts';
+import { readRunFile } from '../../../src/coordinator/config/run-file.ts';
+import type { RunSource } from '../../../src/coordinator/run/views/run-source.ts';
 import { download } from '../../../src/host/api/downloads.ts';
 import type { ModelRunner } from '../../../src/host/inference/model-runner.ts';
-import type { RunSource } from '../../../src/run/views/run-source.ts';
 import { writeTableRun } from '../inference/models.ts';
 
 it('a conversion is built on the disk of the runs, and deleted after its download', async () => {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import { EndedRuns } from '../../../src/coordinator/run/views/ended-runs.ts';
 import { islandProgressOf } from '../../../src/host/api/island-progress.ts';
-import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 import { apiOver, newRuns, writeRun } from './fixtures.ts';
 
 it('an exiting host sends the final state only to pages that asked for it and may see the run', async () => {

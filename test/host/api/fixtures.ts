@@ -2,19 +2,19 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { onTestFinished } from 'vitest';
-import { readRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { runTotals } from '../../../src/coordinator/api/run-totals.ts';
+import { readRunFile, writeRunFile } from '../../../src/coordinator/config/run-file.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { runEnergy } from '../../../src/coordinator/features/energy/run-energy.ts';
+import { EndedRuns } from '../../../src/coordinator/run/views/ended-runs.ts';
 import { Downsampler } from '../../../src/coordinator/store/downsample.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
+import { NO_PROGRESS, type Progress } from '../../../src/exchange/protocol/messages.ts';
+import type { Job } from '../../../src/exchange/protocol/run-file/run-file.ts';
 import { hostApi } from '../../../src/host/api/api.ts';
 import type { ApiOptions } from '../../../src/host/api/context.ts';
 import { Grants, type GrantTerms } from '../../../src/host/auth/grants.ts';
-import { NO_PROGRESS, type Progress } from '../../../src/protocol/messages.ts';
-import type { Job } from '../../../src/protocol/run-file/run-file.ts';
-import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 
 /** Test fixtures: the folder of a ten-minute run with two islands, and the API that serves it. */
 

@@ -1,12 +1,12 @@
 import { Hono } from 'hono';
 import { expect, it, onTestFinished } from 'vitest';
 import { z } from 'zod';
-import { exampleSchema } from '../../../src/api-schemas/inference.ts';
+import { exampleSchema } from '../../../src/api/schemas/inference.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { limitJson } from '../../../src/host/api/guard.ts';
 import { chatSchema } from '../../../src/host/openai/chat-request.ts';
 import { parseJson } from '../../../src/host/openai/wire.ts';
 import { readMessage, signMessage } from '../../../src/market/core/message.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { excessOf } from '../../../src/util/bounded-json.ts';
 
 const keys = (count: number, value: unknown) =>

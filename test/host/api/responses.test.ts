@@ -2,11 +2,11 @@ import { symlinkSync } from 'node:fs';
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { Curve, Events, EventView, Timeline } from '../../../src/api-schemas/history.ts';
-import type { IslandView } from '../../../src/api-schemas/islands.ts';
-import type { Run } from '../../../src/api-schemas/runs.ts';
+import type { Curve, Events, EventView, Timeline } from '../../../src/api/schemas/history.ts';
+import type { IslandView } from '../../../src/api/schemas/islands.ts';
+import type { Run } from '../../../src/api/schemas/runs.ts';
+import { isFalling } from '../../../src/coordinator/run/views/overview.ts';
 import { OTHER_ROUTES, READ_ROUTES, WRITE_ROUTES } from '../../../src/host/api/routes.ts';
-import { isFalling } from '../../../src/run/views/overview.ts';
 import { cases } from '../../soak.ts';
 import { apiOver, newRuns, T, WALL_S, writeRun } from './fixtures.ts';
 

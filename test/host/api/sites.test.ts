@@ -1,7 +1,7 @@
 import { appendFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { Site } from '../../../src/api-schemas/islands.ts';
+import type { Site } from '../../../src/api/schemas/islands.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { apiOver, newRuns, WALL_S, writeRun } from './fixtures.ts';
 

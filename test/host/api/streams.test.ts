@@ -1,6 +1,6 @@
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
-import type { RunSource, Runs } from '../../../src/run/views/run-source.ts';
+import { EndedRuns } from '../../../src/coordinator/run/views/ended-runs.ts';
+import type { RunSource, Runs } from '../../../src/coordinator/run/views/run-source.ts';
 import { apiOver, newRuns, writeRun } from './fixtures.ts';
 
 /** A run that advances when `step` is called, under fake timers. */

@@ -2,9 +2,9 @@ import { appendFileSync, readdirSync, readFileSync, rmSync, statSync, utimesSync
 import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
-import type { TenantAccount } from '../../../src/api-schemas/community.ts';
-import type { TakenSnapshot } from '../../../src/api-schemas/operations.ts';
-import { readRunFile } from '../../../src/config/run-file.ts';
+import type { TenantAccount } from '../../../src/api/schemas/community.ts';
+import type { TakenSnapshot } from '../../../src/api/schemas/operations.ts';
+import { readRunFile } from '../../../src/coordinator/config/run-file.ts';
 import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest';
-import type { ClassListImport, CreditEntry } from '../../../src/api-schemas/administration.ts';
-import type { Invited, IssuedToken, TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { ClassListImport, CreditEntry } from '../../../src/api/schemas/administration.ts';
+import type { Invited, IssuedToken, TenantAccount } from '../../../src/api/schemas/community.ts';
 import { Credits } from '../../../src/host/community/credits.ts';
 import { startWarm } from '../../e2e/command.ts';
 import { Caller, type CommunityServer, startCommunity, TEXT } from './server.ts';

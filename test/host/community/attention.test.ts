@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { QueueEntry } from '../../../src/api-schemas/administration.ts';
-import type { MachineView } from '../../../src/api-schemas/machines.ts';
+import type { QueueEntry } from '../../../src/api/schemas/administration.ts';
+import type { MachineView } from '../../../src/api/schemas/machines.ts';
 import { attentionOf, type ServerFacts } from '../../../src/host/community/attention.ts';
 import { statusOf } from '../../../src/host/community/job-record.ts';
 

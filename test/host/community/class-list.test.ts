@@ -1,9 +1,9 @@
 import { parse } from 'csv-parse/sync';
 import { expect, it } from 'vitest';
-import { invitationsCsv } from '../../../src/api-schemas/people-text.ts';
+import { invitationsCsv } from '../../../src/api/schemas/people-text.ts';
 import { readClassList } from '../../../src/host/user-input/class-list.ts';
 import { planImport } from '../../../src/host/user-input/import-plan.ts';
-import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
+import { rowOf, workbookOf } from '../../util/formats/workbook-writer.ts';
 
 const read = async (content: string | Uint8Array) => (await readClassList(Buffer.from(content))).people;
 const plan = async (text: string, tenants: Parameters<typeof planImport>[1] = []): Promise<string[]> =>

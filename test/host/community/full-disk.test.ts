@@ -3,7 +3,7 @@ import { appendFileSync, existsSync, mkdtempSync, readdirSync, rmSync, statfsSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { JobList } from '../../../src/api-schemas/community.ts';
+import type { JobList } from '../../../src/api/schemas/community.ts';
 import { orUndefined } from '../../../src/util/attempt.ts';
 import { mayMount } from '../../may-mount.ts';
 import { invite, operatorOf, runFile, startCommunity, startProvider, TEXT } from './server.ts';

@@ -2,13 +2,13 @@
 import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { OfferedEmissions } from '../../../src/coordinator/run/market/offer-emissions.ts';
+import { watchGrid } from '../../../src/energy/provider/inputs/grid-data.ts';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { readGridSources } from '../../../src/host/community/grid-sources.ts';
 import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { watchGrid } from '../../../src/provider/inputs/grid-data.ts';
-import { OfferedEmissions } from '../../../src/run/market/offer-emissions.ts';
 import { json, localService } from '../../energy/sources/local-service.ts';
 import { startMidas } from '../../energy/sources/midas-stand-in.ts';
 import { startCommunity } from './server.ts';

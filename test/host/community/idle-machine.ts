@@ -1,10 +1,10 @@
 import path from 'node:path';
 import { onTestFinished, vi } from 'vitest';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import { machineIdOf } from '../../../src/market/core/model/machines.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { OFFER } from '../../market/world.ts';
 import type { CommunityServer } from './server.ts';
 

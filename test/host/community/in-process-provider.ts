@@ -4,11 +4,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, onTestFinished, vi } from 'vitest';
 import { JOIN_DEFAULTS } from '../../../src/api/join/options.ts';
 import { joinRun } from '../../../src/api/join.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { RemoteTrainer } from '../../../src/island/trainer/remote-trainer.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { OFFER } from '../../market/world.ts';
 
 const STEP_DELAY_MS = 100;

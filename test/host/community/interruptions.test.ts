@@ -3,13 +3,13 @@ import { cpSync, mkdirSync, readdirSync, rmSync, statfsSync, writeFileSync } fro
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import type { HostedJob, TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { HostedJob, TenantAccount } from '../../../src/api/schemas/community.ts';
+import { StepVerifier } from '../../../src/coordinator/run/verification/steps/step-verifier.ts';
+import { issuedIn } from '../../../src/coordinator/run-folder/invitations-file.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
-import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
-import { issuedIn } from '../../../src/run-folder/invitations-file.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { mayMount } from '../../may-mount.ts';
 import { auditMerges } from '../../shared/merge-audit.ts';

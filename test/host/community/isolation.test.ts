@@ -2,11 +2,11 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import type { Credential, HostedJob, JobEvents, JobQuote, TenantAccount } from '../../../src/api-schemas/community.ts';
-import type { Sweep } from '../../../src/api-schemas/sweeps.ts';
+import type { Credential, HostedJob, JobEvents, JobQuote, TenantAccount } from '../../../src/api/schemas/community.ts';
+import type { Sweep } from '../../../src/api/schemas/sweeps.ts';
+import { tokenOf } from '../../../src/data/hub/local-cache.ts';
+import { placeOfModel } from '../../../src/data/hub/model.ts';
 import type { DataList } from '../../../src/host/new-run/schema.ts';
-import { tokenOf } from '../../../src/hub/local-cache.ts';
-import { placeOfModel } from '../../../src/hub/model.ts';
 import { type Caller, type CommunityServer, runFile, startCommunity, startProvider, TEXT } from './server.ts';
 
 /** Alice trains a model on a real island. Bob, another tenant, then calls every route that the server has registered. */

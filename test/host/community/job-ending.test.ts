@@ -1,8 +1,8 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import type { Attention } from '../../../src/api-schemas/administration.ts';
-import type { JobEvents, TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { Attention } from '../../../src/api/schemas/administration.ts';
+import type { JobEvents, TenantAccount } from '../../../src/api/schemas/community.ts';
+import { StepVerifier } from '../../../src/coordinator/run/verification/steps/step-verifier.ts';
 import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
-import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { provideInProcess } from './in-process-provider.ts';
 import { startCommunity, TEXT } from './server.ts';

@@ -2,14 +2,14 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { downloadStem } from '../../../src/api-schemas/download-name.ts';
+import { downloadStem } from '../../../src/api/schemas/download-name.ts';
+import type { ServeLine } from '../../../src/coordinator/report/records.ts';
+import { readTitle } from '../../../src/coordinator/run-folder/title-file.ts';
 import { openDatabase } from '../../../src/host/community/database.ts';
 import { JobLog } from '../../../src/host/community/job-log.ts';
 import { JobNames } from '../../../src/host/community/job-names.ts';
 import type { JobRecord } from '../../../src/host/community/job-record.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
-import type { ServeLine } from '../../../src/report/records.ts';
-import { readTitle } from '../../../src/run-folder/title-file.ts';
 
 it("tells a job's name only to its own providers, and only if it is shared", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'job-names-'));

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { emissionsOf } from '../../../src/coordinator/run/market/offer-emissions.ts';
 import { NO_FOOTPRINT } from '../../../src/energy/queue/footprint.ts';
 import { seriesOf } from '../../../src/energy/series.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
@@ -11,7 +12,6 @@ import { type JobRecord, NO_PROGRESS } from '../../../src/host/community/job-rec
 import { loadPlacerMemory, savePlacerMemory } from '../../../src/host/community/placer-memory.ts';
 import { DEFAULT_QUOTAS, type Tenant } from '../../../src/host/community/tenants.ts';
 import { emissionsSchema, type OfferTerms } from '../../../src/market/core/model/terms.ts';
-import { emissionsOf } from '../../../src/run/market/offer-emissions.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
 
 const HOUR_S = 3_600;

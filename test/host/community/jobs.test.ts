@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import type { HostedJob, Invited, IssuedToken, JobList, TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { HostedJob, Invited, IssuedToken, JobList, TenantAccount } from '../../../src/api/schemas/community.ts';
 import { Budgets, transferOf } from '../../../src/host/community/budgets.ts';
 import { openDatabase } from '../../../src/host/community/database.ts';
 import type { JobRecord } from '../../../src/host/community/job-record.ts';

@@ -9,8 +9,8 @@ import { Reader } from '../../../src/host/new-run/reader.ts';
 import type { DataList, Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
 import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
-import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
 import { IS_SOAK } from '../../soak.ts';
+import { rowOf, workbookOf } from '../../util/formats/workbook-writer.ts';
 import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
 import { type Caller, type CommunityServer, runFile, startCommunity, startProvider } from './server.ts';
 

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
+import { workByMachine } from '../../../src/coordinator/report/machine-work.ts';
 import { type JobRecord, NO_PROGRESS, viewOf } from '../../../src/host/community/job-record.ts';
 import { withNamesOf } from '../../../src/host/community/machine-names.ts';
 import { leasedIslandName } from '../../../src/market/agents/island-names.ts';
 import type { LeaseView } from '../../../src/market/server/schema.ts';
-import { workByMachine } from '../../../src/report/machine-work.ts';
 
 it("lists a job's work under the operator's names, also if the owners call their machines the same", () => {
   const leases = ['Room 1', 'Room 2', 'Room 1', undefined].map(

@@ -1,6 +1,9 @@
 /** From a site's sources to its offer, the scheduler's decision and the quote, for each kind of signal. */
 import { expect, it } from 'vitest';
-import { WAITING_TEXT } from '../../../src/api-schemas/quote-text.ts';
+import { WAITING_TEXT } from '../../../src/api/schemas/quote-text.ts';
+import { offerOf } from '../../../src/coordinator/run/market/machine-offer.ts';
+import { emissionsOf } from '../../../src/coordinator/run/market/offer-emissions.ts';
+import { forecastToday } from '../../../src/energy/provider/setup/day-forecast.ts';
 import { seriesOf } from '../../../src/energy/series.ts';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
 import type { IntensityFigures } from '../../../src/energy/sources/index.ts';
@@ -11,9 +14,6 @@ import { waitingBasisOf } from '../../../src/host/community/offer-signal.ts';
 import { DEFAULT_QUOTAS, type Tenant } from '../../../src/host/community/tenants.ts';
 import { pricesSchema } from '../../../src/market/core/matching/pricing.ts';
 import { offerSchema } from '../../../src/market/core/model/terms.ts';
-import { forecastToday } from '../../../src/provider/setup/day-forecast.ts';
-import { offerOf } from '../../../src/run/market/machine-offer.ts';
-import { emissionsOf } from '../../../src/run/market/offer-emissions.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
 
 const HOUR_S = 3_600;

@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { OFFER } from '../../market/world.ts';
 import { startCommunity } from './server.ts';
 

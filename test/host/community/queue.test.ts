@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import type { RunSource } from '../../../src/coordinator/run/views/run-source.ts';
 import { decayedFlop, fairOrder } from '../../../src/host/community/fair-share.ts';
 import { type JobRecord, NO_PROGRESS, viewOf } from '../../../src/host/community/job-record.ts';
 import { jobProgressOf } from '../../../src/host/community/job-run.ts';
-import type { RunSource } from '../../../src/run/views/run-source.ts';
 
 const DAY_S = 86_400;
 

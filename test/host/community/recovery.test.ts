@@ -1,8 +1,8 @@
 import { cpSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { HostedJob, TenantAccount } from '../../../src/api-schemas/community.ts';
-import type { Run } from '../../../src/api-schemas/runs.ts';
+import type { HostedJob, TenantAccount } from '../../../src/api/schemas/community.ts';
+import type { Run } from '../../../src/api/schemas/runs.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { IS_SOAK } from '../../soak.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';

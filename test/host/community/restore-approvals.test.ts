@@ -2,20 +2,20 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Invited, IssuedToken } from '../../../src/api-schemas/community.ts';
-import type { InvitedMachine, MachineList } from '../../../src/api-schemas/machines.ts';
+import type { Invited, IssuedToken } from '../../../src/api/schemas/community.ts';
+import type { InvitedMachine, MachineList } from '../../../src/api/schemas/machines.ts';
+import { secretFile } from '../../../src/coordinator/run-folder/run-secrets.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
+import { readLink } from '../../../src/exchange/protocol/invitation.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
 import { revokeIfMarked } from '../../../src/host/community/after-restore.ts';
 import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { readLink } from '../../../src/protocol/invitation.ts';
-import { secretFile } from '../../../src/run-folder/run-secrets.ts';
+import { tryToJoin } from '../../coordinator/run/model-upload/scripted-island.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
-import { tryToJoin } from '../../run/model-upload/scripted-island.ts';
 
 import { Caller, invite, operatorOf, runFile, startCommunity, TEXT } from './server.ts';
 

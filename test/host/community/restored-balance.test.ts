@@ -1,10 +1,10 @@
 import { cpSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import type { TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { TenantAccount } from '../../../src/api/schemas/community.ts';
+import { findingsIn } from '../../../src/coordinator/run/verification/findings-file.ts';
+import { StepVerifier } from '../../../src/coordinator/run/verification/steps/step-verifier.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
-import { findingsIn } from '../../../src/run/verification/findings-file.ts';
-import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
 import { IS_SOAK } from '../../soak.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
 

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { JobEvents, TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { JobEvents, TenantAccount } from '../../../src/api/schemas/community.ts';
 import { machineIdOf } from '../../../src/market/core/model/machines.ts';
 import { startCommunity, startProvider } from './server.ts';
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
+import type { JobEvents, JobQuote } from '../../../src/api/schemas/community.ts';
 import { quoteLines } from '../../../src/cli/tenant/job-text.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { slowDownSteps } from '../../slow-steps.ts';

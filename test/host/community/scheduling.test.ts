@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { median } from '../../../bench/common/figures.ts';
+import { explainedStatus } from '../../../src/exchange/protocol/status.ts';
 import { costEstimateOf } from '../../../src/host/community/cost-range.ts';
 import { hoursOfJob, rangeAt } from '../../../src/host/community/daily-hours.ts';
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
@@ -9,7 +10,6 @@ import { DEFAULT_QUOTAS } from '../../../src/host/community/tenants.ts';
 import { LeaseMonitor } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { freeIslandsOf } from '../../../src/market/core/matching/capacity.ts';
 import { reliabilityOf } from '../../../src/market/core/matching/reputation.ts';
-import { explainedStatus } from '../../../src/protocol/status.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { BEGIN_S, bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
 import { seeds } from '../../soak.ts';

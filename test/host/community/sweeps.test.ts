@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { buildWeb } from '../../../scripts/build/build-web.mjs';
 import { launchChromium } from '../../../scripts/test/launch-chromium.mjs';
-import type { Sweep, SweepList } from '../../../src/api-schemas/sweeps.ts';
+import type { Sweep, SweepList } from '../../../src/api/schemas/sweeps.ts';
 import { runCommand } from '../../../src/cli/run-command.ts';
 import { connect } from '../../../src/index.ts';
 import { IS_SOAK } from '../../soak.ts';

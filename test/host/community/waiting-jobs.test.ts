@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
-import { waitingText } from '../../../src/api-schemas/quote-text.ts';
+import type { JobEvents, JobQuote } from '../../../src/api/schemas/community.ts';
+import { waitingText } from '../../../src/api/schemas/quote-text.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { TenantWorkspace } from '../../../src/host/community/tenant-files.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { OFFER } from '../../market/world.ts';
 import { provideInProcess, slowDownStepsInProcess } from './in-process-provider.ts';
 import { type Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';

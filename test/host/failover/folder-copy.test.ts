@@ -2,12 +2,12 @@ import { appendFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, statS
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { type Challenge, CheckFiles } from '../../../src/coordinator/run/verification/steps/check-files.ts';
+import { writeHosting } from '../../../src/coordinator/run-folder/hosting-file.ts';
+import { secretFile, secretsInFolder, separateSecrets } from '../../../src/coordinator/run-folder/run-secrets.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { FolderCopy, readTakenRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
-import { type Challenge, CheckFiles } from '../../../src/run/verification/steps/check-files.ts';
-import { writeHosting } from '../../../src/run-folder/hosting-file.ts';
-import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run-folder/run-secrets.ts';
-import { readSecret } from '../../run-folder/secrets.ts';
+import { readSecret } from '../../coordinator/run-folder/secrets.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));
 const LARGE = 5 * 2 ** 20;

@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { Inference } from '../../../src/api-schemas/inference.ts';
+import type { Inference } from '../../../src/api/schemas/inference.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
+import { readLink } from '../../../src/exchange/protocol/invitation.ts';
+import { islandPath } from '../../../src/exchange/protocol/messages.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { runIsland } from '../../../src/island/node/run-island.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { readLink } from '../../../src/protocol/invitation.ts';
-import { islandPath } from '../../../src/protocol/messages.ts';
 import { slowDownSteps } from '../../slow-steps.ts';
 import { newRuns } from '../api/fixtures.ts';
 import { hostOptions } from '../host-options.ts';

@@ -1,10 +1,10 @@
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { type GenerationEvent, generationEventSchema } from '../../../src/api-schemas/inference.ts';
-import { resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
-import { savePreparation, saveTrained } from '../../../src/run/checkpoints/save-model.ts';
-import { initialParameters } from '../../../src/run/prepare/parameters.ts';
-import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { type GenerationEvent, generationEventSchema } from '../../../src/api/schemas/inference.ts';
+import { resolveRunFile, writeRunFile } from '../../../src/coordinator/config/run-file.ts';
+import { savePreparation, saveTrained } from '../../../src/coordinator/run/checkpoints/save-model.ts';
+import { initialParameters } from '../../../src/coordinator/run/prepare/parameters.ts';
+import { type BuiltinRun, prepareRun } from '../../../src/coordinator/run/prepare/prepare-run.ts';
 import { folderWith, grayPng, pattern } from '../../fixtures/images/files.ts';
 
 /** Test fixtures: run folders with a tiny model of each kind. Their "trained" weights are random. */

@@ -11,14 +11,14 @@ import {
   type Prediction,
   predictionSchema,
   tablePredictionSchema,
-} from '../../../src/api-schemas/inference.ts';
-import { writeModel } from '../../../src/artifacts/model/export-model.ts';
+} from '../../../src/api/schemas/inference.ts';
+import { loadLanguageModel } from '../../../src/coordinator/run/checkpoints/trained-model.ts';
+import { writeModel } from '../../../src/ml/artifacts/model/export-model.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { generate } from '../../../src/ml/inference/generate.ts';
-import { predictFiles } from '../../../src/predict/predict-files.ts';
-import { csvLines, jsonRows } from '../../../src/predict/predictions.ts';
-import { loadLanguageModel } from '../../../src/run/checkpoints/trained-model.ts';
-import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
+import { predictFiles } from '../../../src/ml/predict/predict-files.ts';
+import { csvLines, jsonRows } from '../../../src/ml/predict/predictions.ts';
+import { rowOf, workbookOf } from '../../util/formats/workbook-writer.ts';
 import { apiOver, writeRun } from '../api/fixtures.ts';
 import { eventsIn, imageFile, textOf, writeImageRun, writeLanguageRuns, writeTableRun } from './models.ts';
 

@@ -2,10 +2,10 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { readOverride } from '../../../src/energy/provider/inputs/manual-override.ts';
+import { readSiteStatus, type SiteStatus } from '../../../src/energy/provider/status-file.ts';
+import { explainedStatus } from '../../../src/exchange/protocol/status.ts';
 import { OwnHome } from '../../../src/host/live/live-run.ts';
-import { explainedStatus } from '../../../src/protocol/status.ts';
-import { readOverride } from '../../../src/provider/inputs/manual-override.ts';
-import { readSiteStatus, type SiteStatus } from '../../../src/provider/status-file.ts';
 
 /** Controlling the host machine's own island from the dashboard. */
 

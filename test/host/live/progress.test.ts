@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import type { LiveRecord } from '../../../src/coordinator/report/records.ts';
+import { NO_PROGRESS } from '../../../src/exchange/protocol/messages.ts';
 import {
   emptyView,
   fold,
@@ -7,8 +9,6 @@ import {
   stepsDone,
   type View,
 } from '../../../src/host/live/progress.ts';
-import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
-import type { LiveRecord } from '../../../src/report/records.ts';
 
 /** Throughput and time estimates for the dashboard and the terminal. */
 

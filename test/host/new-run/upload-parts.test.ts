@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, utimesSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { type PartResult, sendInParts } from '../../../src/api-schemas/upload-parts.ts';
+import { type PartResult, sendInParts } from '../../../src/api/schemas/upload-parts.ts';
 import { DataFolders } from '../../../src/host/new-run/data-folders.ts';
 import { stagedFile } from '../../../src/host/new-run/partial-uploads.ts';
 import { newRuns } from '../api/fixtures.ts';

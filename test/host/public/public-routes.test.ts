@@ -6,7 +6,8 @@ import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { getRequestListener } from '@hono/node-server';
 import { expect, it, onTestFinished } from 'vitest';
-import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
+import { EndedRuns } from '../../../src/coordinator/run/views/ended-runs.ts';
 import type { ApiOptions } from '../../../src/host/api/context.ts';
 import { TarArchive } from '../../../src/host/downloads/tar-archive.ts';
 import { PublicRuns } from '../../../src/host/public/public-runs.ts';
@@ -15,7 +16,6 @@ import {
   MAX_VISITOR_DOWNLOADS,
   VisitorDownloads,
 } from '../../../src/host/public/visitor-downloads.ts';
-import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 import { apiOver, newRuns, writeRun } from '../api/fixtures.ts';
 
 const WAIT = { timeout: 120_000 };

@@ -1,12 +1,12 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { offerOf, outsideOwnersPause } from '../../../src/coordinator/run/market/machine-offer.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { pricesOf } from '../../../src/market/agents/provider/prices.ts';
 import { signMessage } from '../../../src/market/core/message.ts';
 import { MarketHost } from '../../../src/market/server/market-host.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { offerOf, outsideOwnersPause } from '../../../src/run/market/machine-offer.ts';
 import { newRuns } from '../../host/api/fixtures.ts';
 import { hostOptions } from '../../host/host-options.ts';
 import { BEGIN_S, OFFER } from '../world.ts';

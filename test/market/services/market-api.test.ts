@@ -1,11 +1,11 @@
 import { rmSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
+import { type Identity, newIdentity, updateText } from '../../../src/exchange/protocol/identity.ts';
+import { type Receipt, receiptText } from '../../../src/exchange/protocol/receipts.ts';
 import { type Message, signMessage, signReading } from '../../../src/market/core/message.ts';
 import { type Command, islandText } from '../../../src/market/core/model/commands.ts';
 import { MarketHost, marketFolder } from '../../../src/market/server/market-host.ts';
 import type { ParticipantView } from '../../../src/market/server/schema.ts';
-import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
-import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
 import { apiOver, newRuns } from '../../host/api/fixtures.ts';
 import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../world.ts';
 

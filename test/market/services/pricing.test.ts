@@ -2,7 +2,7 @@ import { appendFileSync, mkdirSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { loadOrCreateIdentity } from '../../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../../src/coordinator/config/identity-file.ts';
 import type { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { LeasedIsland } from '../../../src/market/agents/provider/leased-island.ts';
 import type { Command } from '../../../src/market/core/model/commands.ts';

@@ -1,9 +1,9 @@
 import { expect, it, onTestFinished } from 'vitest';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { requireReachable } from '../../../src/market/agents/tenant/reachability.ts';
 import { dialBack } from '../../../src/market/server/dial-back.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
 import { newRuns } from '../../host/api/fixtures.ts';
 import { hostOptions } from '../../host/host-options.ts';
 

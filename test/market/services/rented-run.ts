@@ -1,6 +1,6 @@
 import path from 'node:path';
+import { writeRental } from '../../../src/coordinator/run-folder/rental-file.ts';
 import { participantViewOf } from '../../../src/market/server/views.ts';
-import { writeRental } from '../../../src/run-folder/rental-file.ts';
 import { bidTerms, keyOf, OFFER, World } from '../world.ts';
 
 /** Writes a tenant's run folder with one rented island and a bid from another provider. @returns the IDs */

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
+import { islandsOfLease } from '../../../src/coordinator/run/market/invitations.ts';
+import { newIdentity } from '../../../src/exchange/protocol/identity.ts';
+import { signInvitation, writeLink } from '../../../src/exchange/protocol/invitation.ts';
+import { explainedStatus } from '../../../src/exchange/protocol/status.ts';
 import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
-import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
-import { explainedStatus } from '../../../src/protocol/status.ts';
-import { islandsOfLease } from '../../../src/run/market/invitations.ts';
 import { BEGIN_S, keyOf, World } from '../world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
 

@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { storedJobOf, writeRunFile } from '../../../src/config/run-file.ts';
-import { verificationLines, verificationReader } from '../../../src/run/market/verification-summary.ts';
-import { writeFindings } from '../../../src/run/verification/findings-file.ts';
+import { storedJobOf, writeRunFile } from '../../../src/coordinator/config/run-file.ts';
+import { verificationLines, verificationReader } from '../../../src/coordinator/run/market/verification-summary.ts';
+import { writeFindings } from '../../../src/coordinator/run/verification/findings-file.ts';
 import { writeFileAtomic } from '../../../src/util/files.ts';
 import { apiOver, newRuns, writeRun } from '../../host/api/fixtures.ts';
 import { keyOf, WANTS } from '../world.ts';

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { randomBatch } from '../../../src/engine-choice/benchmark.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
 import { createSession } from '../../../src/ml/engine/native-session.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { reachable, toOnnx } from '../../../src/ml/engine/onnx.ts';
 import { type Feeds, floatsOf, floatTensor, scalarTensor } from '../../../src/ml/engine/session.ts';
 import { type Loop, withLoops } from '../../../src/ml/engine/tiles.ts';
+import { randomBatch } from '../../../src/ml/engine-choice/benchmark.ts';
 import { type LanguageConfig, parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { batchFeeds } from '../../../src/ml/training/passes.ts';

@@ -1,7 +1,9 @@
 import { describe, expect, it } from 'vitest';
+import { modelSchema } from '../../../src/exchange/protocol/run-file/model.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
 import { int8HeadGradient, int8Linear } from '../../../src/ml/engine/int8.ts';
 import { floatsOf, floatTensor, intTensor, scalarTensor } from '../../../src/ml/engine/session.ts';
+import { quantizationOf } from '../../../src/ml/layout/layout.ts';
 import { type LanguageConfig, loraTargetsOf, parametersOf } from '../../../src/ml/models/model.ts';
 import {
   declareParameters,
@@ -13,8 +15,6 @@ import { quantizeMatrix, rotate, rotatedMean, rotationBlock, roundChannels } fro
 import { elementsOf, type ParameterSpec, trainable } from '../../../src/ml/tensor/parameters.ts';
 import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
 import { evaluationGraph, type GradientGraphOptions, gradientGraph } from '../../../src/ml/training/training-graph.ts';
-import { quantizationOf } from '../../../src/model-layout/layout.ts';
-import { modelSchema } from '../../../src/protocol/run-file/model.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { openBase } from './bases.ts';
 import { feedsOf, formula, ids, relativeError, runOnce } from './reference.ts';

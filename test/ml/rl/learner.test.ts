@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
+import type { ScoredGroup } from '../../../src/exchange/protocol/rl.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
+import { trainingOf } from '../../../src/ml/layout/layout.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { EmbeddedPolicy } from '../../../src/ml/rl/embedded-policy.ts';
 import { packTrees } from '../../../src/ml/rl/prefix-tree.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
-import { trainingOf } from '../../../src/model-layout/layout.ts';
-import type { ScoredGroup } from '../../../src/protocol/rl.ts';
 import { jobOf } from '../../island/training-reference.ts';
 import { openBase } from '../models/bases.ts';
 import { maxDifference, recomputed } from './decoder-contract.ts';

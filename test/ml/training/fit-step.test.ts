@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { BENCHMARK_TRAINING, randomBatch } from '../../../src/engine-choice/benchmark.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
+import { BENCHMARK_TRAINING, randomBatch } from '../../../src/ml/engine-choice/benchmark.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { activationBytes, fitStep, withFewRows } from '../../../src/ml/training/fit-step.ts';

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { type Batch, tokenBatch } from '../../../src/data/batches.ts';
 import { MASKED } from '../../../src/data/token-stream.ts';
-import { BENCHMARK_TRAINING } from '../../../src/engine-choice/benchmark.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
+import { BENCHMARK_TRAINING } from '../../../src/ml/engine-choice/benchmark.ts';
 import { type LanguageConfig, parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { lengthClasses, skipsPadding } from '../../../src/ml/training/fit-step.ts';

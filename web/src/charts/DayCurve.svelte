@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { IslandDetail } from '../../../src/api-schemas/islands.ts';
+  import type { IslandDetail } from '../../../src/api/schemas/islands.ts';
   import { reasonText } from '../design/states.ts';
   import Chart from './Chart.svelte';
   import { watts } from './curves.ts';

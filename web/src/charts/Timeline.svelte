@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Timeline } from '../../../src/api-schemas/history.ts';
+  import type { Timeline } from '../../../src/api/schemas/history.ts';
   import { count } from '../../../src/util/format.ts';
   import { color, theme } from '../data/theme.svelte.ts';
   import { secondsOf } from '../data/text.ts';

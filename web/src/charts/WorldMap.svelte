@@ -3,7 +3,7 @@
   import { feature } from 'topojson-client';
   import type { GeometryCollection, Topology } from 'topojson-specification';
   import world from 'world-atlas/land-110m.json';
-  import type { Places } from '../../../src/api-schemas/islands.ts';
+  import type { Places } from '../../../src/api/schemas/islands.ts';
   import { router } from '../data/router.svelte.ts';
   import { live } from '../data/live.svelte.ts';
   import { subsolarPoint } from '../data/sun.ts';

@@ -1,5 +1,5 @@
-import type { Curve } from '../../../src/api-schemas/history.ts';
-import type { StepScale } from '../../../src/api-schemas/progress.ts';
+import type { Curve } from '../../../src/api/schemas/history.ts';
+import type { StepScale } from '../../../src/api/schemas/progress.ts';
 import type { Emissions } from '../../../src/energy/accounting/emissions.ts';
 import {
   bytes,

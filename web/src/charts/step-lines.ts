@@ -1,6 +1,6 @@
-import type { Curve } from '../../../src/api-schemas/history.ts';
-import type { RunQuality } from '../../../src/api-schemas/quality.ts';
-import type { RlView } from '../../../src/api-schemas/rl.ts';
+import type { Curve } from '../../../src/api/schemas/history.ts';
+import type { RunQuality } from '../../../src/api/schemas/quality.ts';
+import type { RlView } from '../../../src/api/schemas/rl.ts';
 import { integer, lossFigure } from '../../../src/util/format.ts';
 import { spread } from './curves.ts';
 

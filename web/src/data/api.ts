@@ -1,5 +1,5 @@
-import type { Problem } from '../../../src/api-schemas/access.ts';
-import type { RunCommand } from '../../../src/api-schemas/commands.ts';
+import type { Problem } from '../../../src/api/schemas/access.ts';
+import type { RunCommand } from '../../../src/api/schemas/commands.ts';
 import { mayReplaceOperator } from './operator-mark.ts';
 import { afterExit, saved, savedResponse } from './saved.ts';
 

@@ -1,4 +1,4 @@
-import type { Events } from '../../../src/api-schemas/history.ts';
+import type { Events } from '../../../src/api/schemas/history.ts';
 
 /** The page keeps at most this many events; a busy run produces thousands per hour. */
 const MAX_EVENTS = 10_000;

@@ -1,4 +1,4 @@
-import type { Run, RunLine, Streamed } from '../../../src/api-schemas/runs.ts';
+import type { Run, RunLine, Streamed } from '../../../src/api/schemas/runs.ts';
 import { queryOf } from './api.ts';
 import { afterExit, saved } from './saved.ts';
 

@@ -1,4 +1,4 @@
-import type { Places, Replay } from '../../../src/api-schemas/islands.ts';
+import type { Places, Replay } from '../../../src/api/schemas/islands.ts';
 
 /** The map at time `atS`. Islands that had not joined by then are omitted. */
 export function placesAt(places: Places, replay: Replay, atS: number): Places {

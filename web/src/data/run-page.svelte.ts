@@ -1,4 +1,4 @@
-import type { Run } from '../../../src/api-schemas/runs.ts';
+import type { Run } from '../../../src/api/schemas/runs.ts';
 import { isOver } from '../design/states.ts';
 import { runPath } from './api.ts';
 import { live } from './live.svelte.ts';

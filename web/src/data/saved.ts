@@ -1,8 +1,8 @@
-import type { Events } from '../../../src/api-schemas/history.ts';
-import type { IslandView } from '../../../src/api-schemas/islands.ts';
-import { isRoutine } from '../../../src/api-schemas/routine-events.ts';
-import { type IslandsQuery, islandPage } from '../../../src/run/views/island-page.ts';
-import type { Saved } from '../../../src/run/views/write-report.ts';
+import type { Events } from '../../../src/api/schemas/history.ts';
+import type { IslandView } from '../../../src/api/schemas/islands.ts';
+import { isRoutine } from '../../../src/api/schemas/routine-events.ts';
+import { type IslandsQuery, islandPage } from '../../../src/coordinator/run/views/island-page.ts';
+import type { Saved } from '../../../src/coordinator/run/views/write-report.ts';
 
 /** A static report embeds the API responses in the page and has no host. */
 const text = document.getElementById('saved')?.textContent;

@@ -1,4 +1,4 @@
-import type { Session } from '../../../src/api-schemas/access.ts';
+import type { Session } from '../../../src/api/schemas/access.ts';
 import { Resource } from './resource.svelte.ts';
 
 /** The current visitor, and what this host offers. `App.svelte` loads it. */

@@ -1,4 +1,4 @@
-import type { RunLine } from '../../../src/api-schemas/runs.ts';
+import type { RunLine } from '../../../src/api/schemas/runs.ts';
 
 type Shown = Pick<RunLine, 'run' | 'simulation'>;
 

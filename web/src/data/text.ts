@@ -1,8 +1,8 @@
-import type { IslandView } from '../../../src/api-schemas/islands.ts';
-import { contributionOf, progressIn, progressText } from '../../../src/api-schemas/progress.ts';
-import type { RunLine } from '../../../src/api-schemas/runs.ts';
-import { describeEngine } from '../../../src/report/engine-text.ts';
-import { shownRunState, stateLabel } from '../../../src/report/state-text.ts';
+import type { IslandView } from '../../../src/api/schemas/islands.ts';
+import { contributionOf, progressIn, progressText } from '../../../src/api/schemas/progress.ts';
+import type { RunLine } from '../../../src/api/schemas/runs.ts';
+import { describeEngine } from '../../../src/coordinator/report/engine-text.ts';
+import { shownRunState, stateLabel } from '../../../src/coordinator/report/state-text.ts';
 import { lossFigure } from '../../../src/util/format.ts';
 import { isOver, reasonText } from '../design/states.ts';
 import { shareText } from './share.ts';

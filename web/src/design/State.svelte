@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { stateLabel } from '../../../src/report/state-text.ts';
+  import { stateLabel } from '../../../src/coordinator/report/state-text.ts';
   import Icon from './Icon.svelte';
   import { styleOf, reasonText } from './states.ts';
 

@@ -1,4 +1,4 @@
-import { numberReadings } from '../../../src/formats/numbers.ts';
+import { numberReadings } from '../../../src/util/formats/numbers.ts';
 
 export interface NumberRules {
   readonly min: number;

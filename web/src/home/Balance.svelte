@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
   import type { Problem } from '../data/api.ts';
   import NumberInput from '../design/NumberInput.svelte';
   import { home } from './home.svelte.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { PowerFlow } from '../../../src/provider/overview/live.ts';
+  import type { PowerFlow } from '../../../src/energy/provider/overview/live.ts';
   import { ICONS } from '../design/icons.ts';
   import { power } from './units.ts';
 

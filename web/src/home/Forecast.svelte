@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
   import { watthours } from '../../../src/util/format.ts';
   import { hours, power } from './units.ts';
 

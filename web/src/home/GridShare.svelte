@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { type GridShare, gridShareForOwner } from '../../../src/provider/overview/grid-share.ts';
+  import { type GridShare, gridShareForOwner } from '../../../src/energy/provider/overview/grid-share.ts';
 
   /** The page's only statement of how much training energy comes from the grid. */
   const { share }: { share: GridShare } = $props();

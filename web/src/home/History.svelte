@@ -1,7 +1,7 @@
 <script lang="ts">
-  import { isEstimate } from '../../../src/provider/overview/grid-share.ts';
-  import type { DayTotals } from '../../../src/provider/overview/totals.ts';
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import { isEstimate } from '../../../src/energy/provider/overview/grid-share.ts';
+  import type { DayTotals } from '../../../src/energy/provider/overview/totals.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
   import { count, watthours } from '../../../src/util/format.ts';
   import { emissionsText } from '../charts/curves.ts';
   import { credits, tenantName } from './units.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
   import Icon from '../design/Icon.svelte';
   import Balance from './Balance.svelte';
   import Controls from './Controls.svelte';

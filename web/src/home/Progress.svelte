@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { CurrentRun } from '../../../src/provider-page/types.ts';
-  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
+  import type { CurrentRun } from '../../../src/energy/provider-page/types.ts';
+  import { isEndless } from '../../../src/exchange/protocol/run-file/endless.ts';
   import { duration, percent } from '../../../src/util/format.ts';
 
   /** The current run's purpose and progress. An island knows only its own step, so the run's count is not shown. */

@@ -1,7 +1,7 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { qualified } from '../../../src/provider/overview/grid-share.ts';
-  import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
+  import { qualified } from '../../../src/energy/provider/overview/grid-share.ts';
+  import type { PeriodTotals } from '../../../src/energy/provider/overview/totals.ts';
   import { count, watthours } from '../../../src/util/format.ts';
   import { gramsCO2e } from '../charts/curves.ts';
   import { credits } from './units.ts';

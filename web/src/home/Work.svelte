@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import type { HomeOverview } from '../../../src/energy/provider-page/types.ts';
   import { emissionsText } from '../charts/curves.ts';
   import type { Problem } from '../data/api.ts';
   import Message from '../design/Message.svelte';

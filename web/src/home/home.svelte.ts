@@ -1,4 +1,4 @@
-import type { HomeResponse } from '../../../src/provider-page/types.ts';
+import type { HomeResponse } from '../../../src/energy/provider-page/types.ts';
 import { ApiError, get, type Problem, postJson, send } from '../data/api.ts';
 
 const POLL_MS = 2_000;

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { platformText } from '../../../src/api-schemas/archive-text.ts';
-  import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
+  import { platformText } from '../../../src/api/schemas/archive-text.ts';
+  import type { ArchiveView } from '../../../src/api/schemas/archives.ts';
   import { bytes } from '../../../src/util/format.ts';
   import { ApiError, request } from '../data/api.ts';
   import Icon from '../design/Icon.svelte';

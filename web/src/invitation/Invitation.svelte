@@ -1,8 +1,8 @@
 <script lang="ts">
-  import { platformText } from '../../../src/api-schemas/archive-text.ts';
-  import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
-  import type { CommunityInfo } from '../../../src/api-schemas/community.ts';
-  import type { InvitationState } from '../../../src/api-schemas/machines.ts';
+  import { platformText } from '../../../src/api/schemas/archive-text.ts';
+  import type { ArchiveView } from '../../../src/api/schemas/archives.ts';
+  import type { CommunityInfo } from '../../../src/api/schemas/community.ts';
+  import type { InvitationState } from '../../../src/api/schemas/machines.ts';
   import { INVITATION_REFUSALS } from '../../../src/market/core/model/machines.ts';
   import { get, postJson, request } from '../data/api.ts';
   import Command from '../design/Command.svelte';

@@ -1,4 +1,4 @@
-import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
+import type { ArchiveView } from '../../../src/api/schemas/archives.ts';
 
 /** How an owner starts the unpacked archive, and what the system says about a program without a signature. */
 export const FIRST_START: Readonly<

@@ -1,4 +1,4 @@
-import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
+import type { ArchiveView } from '../../../src/api/schemas/archives.ts';
 
 export type Platform = Pick<ArchiveView, 'system' | 'architecture'>;
 

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { Offer } from '../../../src/api-schemas/access.ts';
+  import type { Offer } from '../../../src/api/schemas/access.ts';
   import type { VisitorSettings } from '../../../src/island/browser/visitor-rules.ts';
   import { bytes, compact, integer, lossFigure } from '../../../src/util/format.ts';
   import { ApiError, type Problem } from '../data/api.ts';

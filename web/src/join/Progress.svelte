@@ -1,6 +1,6 @@
 <script lang="ts">
   import { lossFigure } from '../../../src/util/format.ts';
-  import type { Offer } from '../../../src/api-schemas/access.ts';
+  import type { Offer } from '../../../src/api/schemas/access.ts';
   import Sparkline from '../charts/Sparkline.svelte';
 
   /** The model that the visitor helps to train: its validation loss and its newest text. */

@@ -1,4 +1,4 @@
-import type { Offer } from '../../../src/api-schemas/access.ts';
+import type { Offer } from '../../../src/api/schemas/access.ts';
 import { get, queryOf, runPath } from '../data/api.ts';
 import type { JoinLink } from './link.ts';
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { type TenantAccount, UNLIMITED_BYTES } from '../../../src/api-schemas/community.ts';
+  import { type TenantAccount, UNLIMITED_BYTES } from '../../../src/api/schemas/community.ts';
   import { bytes, integer } from '../../../src/util/format.ts';
   import { remove } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';

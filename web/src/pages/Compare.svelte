@@ -1,10 +1,10 @@
 <script lang="ts">
   import { lossFigure } from '../../../src/util/format.ts';
-  import { progressIn, stepScaleOf } from '../../../src/api-schemas/progress.ts';
+  import { progressIn, stepScaleOf } from '../../../src/api/schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
-  import type { Curve } from '../../../src/api-schemas/history.ts';
-  import type { Run } from '../../../src/api-schemas/runs.ts';
-  import { differences, incomparableIn, settingsOf } from '../../../src/config/run-differences.ts';
+  import type { Curve } from '../../../src/api/schemas/history.ts';
+  import type { Run } from '../../../src/api/schemas/runs.ts';
+  import { differences, incomparableIn, settingsOf } from '../../../src/coordinator/config/run-differences.ts';
   import Chart from '../charts/Chart.svelte';
   import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, emissionsText, integer, canBeAxis, inMergedSteps, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';

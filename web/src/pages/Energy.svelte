@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { EnergyCurve } from '../../../src/api-schemas/history.ts';
+  import type { EnergyCurve } from '../../../src/api/schemas/history.ts';
   import Chart from '../charts/Chart.svelte';
   import { gramsCO2e, percent, watthours, watts } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';

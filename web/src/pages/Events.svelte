@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { Events, EventView } from '../../../src/api-schemas/history.ts';
+  import type { Events, EventView } from '../../../src/api/schemas/history.ts';
   import { router } from '../data/router.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../data/api.ts';
   import { withOlder, withNewest } from '../data/event-log.ts';

@@ -1,10 +1,10 @@
 <script lang="ts">
-  import { contributionOf } from '../../../src/api-schemas/progress.ts';
+  import { contributionOf } from '../../../src/api/schemas/progress.ts';
   import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
-  import type { IslandDetail } from '../../../src/api-schemas/islands.ts';
-  import type { Timeline as Spans } from '../../../src/api-schemas/history.ts';
-  import { describeLinkQuality } from '../../../src/report/link-text.ts';
+  import type { IslandDetail } from '../../../src/api/schemas/islands.ts';
+  import type { Timeline as Spans } from '../../../src/api/schemas/history.ts';
+  import { describeLinkQuality } from '../../../src/coordinator/report/link-text.ts';
   import { bytes, compact, duration, emissionsText, integer, watthours } from '../charts/curves.ts';
   import DayCurve from '../charts/DayCurve.svelte';
   import Timeline from '../charts/Timeline.svelte';

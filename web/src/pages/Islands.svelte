@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Places } from '../../../src/api-schemas/islands.ts';
+  import type { Places } from '../../../src/api/schemas/islands.ts';
   import WorldMap from '../charts/WorldMap.svelte';
   import { integer } from '../charts/curves.ts';
   import { runPath } from '../data/api.ts';
@@ -7,7 +7,7 @@
   import Command from '../design/Command.svelte';
   import Headline from '../design/Headline.svelte';
   import ErrorAlert from '../design/ErrorAlert.svelte';
-  import { stateLabel } from '../../../src/report/state-text.ts';
+  import { stateLabel } from '../../../src/coordinator/report/state-text.ts';
   import List from './islands/List.svelte';
   import Replay from './islands/Replay.svelte';
   import LocalhostNotice from './run/LocalhostNotice.svelte';

@@ -1,11 +1,11 @@
 <script lang="ts">
   import { setShownStep } from '../data/shown-step.ts';
-  import { jobProgressOf, jobStepsOf, progressFraction, stepScaleOf } from '../../../src/api-schemas/progress.ts';
+  import { jobProgressOf, jobStepsOf, progressFraction, stepScaleOf } from '../../../src/api/schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
-  import type { HostedJob } from '../../../src/api-schemas/community.ts';
-  import type { Inference } from '../../../src/api-schemas/inference.ts';
-  import { epochsFigure } from '../../../src/api-schemas/work-text.ts';
-  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
+  import type { HostedJob } from '../../../src/api/schemas/community.ts';
+  import type { Inference } from '../../../src/api/schemas/inference.ts';
+  import { epochsFigure } from '../../../src/api/schemas/work-text.ts';
+  import { isEndless } from '../../../src/exchange/protocol/run-file/endless.ts';
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import { runPath } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { jobProgressOf, progressText } from '../../../src/api-schemas/progress.ts';
-  import type { JobList } from '../../../src/api-schemas/community.ts';
+  import { jobProgressOf, progressText } from '../../../src/api/schemas/progress.ts';
+  import type { JobList } from '../../../src/api/schemas/community.ts';
   import { lossFigure } from '../../../src/util/format.ts';
   import { queryOf } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';

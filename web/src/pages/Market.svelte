@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { CommunityInfo } from '../../../src/api-schemas/community.ts';
+  import type { CommunityInfo } from '../../../src/api/schemas/community.ts';
   import type { Account as HostAccount } from '../../../src/host/new-run/schema.ts';
   import type { MarketSummary, OperatorQueue, OfferLine, Windows } from '../../../src/market/server/schema.ts';
   import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';

@@ -1,12 +1,12 @@
 <script lang="ts">
   import { setShownStep } from '../data/shown-step.ts';
   import { lossFigure } from '../../../src/util/format.ts';
-  import { progressIn, stepScaleOf } from '../../../src/api-schemas/progress.ts';
+  import { progressIn, stepScaleOf } from '../../../src/api/schemas/progress.ts';
   import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
-  import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
-  import type { Inference } from '../../../src/api-schemas/inference.ts';
-  import type { Site } from '../../../src/api-schemas/islands.ts';
+  import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api/schemas/history.ts';
+  import type { Inference } from '../../../src/api/schemas/inference.ts';
+  import type { Site } from '../../../src/api/schemas/islands.ts';
   import type { Rental, RunVerification } from '../../../src/market/server/schema.ts';
   import { compact, inMergedSteps, duration, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Timeline from '../charts/Timeline.svelte';

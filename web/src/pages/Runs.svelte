@@ -1,10 +1,10 @@
 <script lang="ts">
   import { lossFigure } from '../../../src/util/format.ts';
-  import { progressIn } from '../../../src/api-schemas/progress.ts';
+  import { progressIn } from '../../../src/api/schemas/progress.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
-  import type { RunLine } from '../../../src/api-schemas/runs.ts';
+  import type { RunLine } from '../../../src/api/schemas/runs.ts';
   import { tenantOfRun } from '../../../src/host/auth/visitor.ts';
-  import { shownRunState } from '../../../src/report/state-text.ts';
+  import { shownRunState } from '../../../src/coordinator/report/state-text.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Sparkline from '../charts/Sparkline.svelte';
   import { get, hasSignInFailed } from '../data/api.ts';

@@ -1,8 +1,8 @@
 <script lang="ts">
   import { lossFigure } from '../../../src/util/format.ts';
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
-  import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api-schemas/sweeps.ts';
-  import { jobProgressOf, jobStepsOf, stepScaleOf } from '../../../src/api-schemas/progress.ts';
+  import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api/schemas/sweeps.ts';
+  import { jobProgressOf, jobStepsOf, stepScaleOf } from '../../../src/api/schemas/progress.ts';
   import Chart from '../charts/Chart.svelte';
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';

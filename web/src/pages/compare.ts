@@ -1,4 +1,4 @@
-import type { Curve } from '../../../src/api-schemas/history.ts';
+import type { Curve } from '../../../src/api/schemas/history.ts';
 
 /**
  * The x value at which the loss first reached `loss`, interpolated linearly between evaluations. Null if it never did

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { shareTexts } from '../data/share.ts';
-  import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+  import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
   import { compact, UNITS } from '../charts/curves.ts';
 
   const { view }: { view: PublicRun } = $props();

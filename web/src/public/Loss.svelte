@@ -1,6 +1,6 @@
 <script lang="ts">
   import { publicStepScale } from './steps.ts';
-  import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+  import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
   import Chart from '../charts/Chart.svelte';
   import { integer, short } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';

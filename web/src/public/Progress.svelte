@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { progressText } from '../../../src/api-schemas/progress.ts';
-  import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+  import { progressText } from '../../../src/api/schemas/progress.ts';
+  import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
   import { lossFigure, roughly } from '../../../src/util/format.ts';
   import { compact, emissionsText, integer, percent, UNITS, watthours } from '../charts/curves.ts';
   import { dateOf } from '../data/text.ts';

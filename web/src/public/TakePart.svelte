@@ -1,6 +1,6 @@
 <script lang="ts">
   import { publicStepScale } from './steps.ts';
-  import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+  import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
   import { bytes, integer } from '../charts/curves.ts';
   import { dateOf } from '../data/text.ts';
   import Icon from '../design/Icon.svelte';

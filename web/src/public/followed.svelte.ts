@@ -1,4 +1,4 @@
-import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
 
 /** Each request opens a connection, so a thousand viewers cost the host about 70 a second. */
 export const POLL_MS = 15_000;

@@ -1,5 +1,5 @@
-import { type StepScale, stepScaleOf } from '../../../src/api-schemas/progress.ts';
-import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
+import { type StepScale, stepScaleOf } from '../../../src/api/schemas/progress.ts';
+import type { PublicRun } from '../../../src/api/schemas/public-run.ts';
 
 export const publicStepScale = ({ runStep, steps, progress }: PublicRun): StepScale =>
   stepScaleOf({ runStep, steps: steps ?? runStep, progress });

@@ -1,6 +1,6 @@
 """Estimates the memory that training a model needs. The model may be on the meta device.
 
-`src/plan/engine-memory.ts` repeats the terms of a GPU for hosts and markets. A test holds the two equal.
+`src/api/plan/engine-memory.ts` repeats the terms of a GPU for hosts and markets. A test holds the two equal.
 """
 
 from __future__ import annotations

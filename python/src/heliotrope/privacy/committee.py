@@ -1,6 +1,6 @@
 """The public parameters of a secure sum: its committee, thresholds and masking graph. Pure.
 
-Mirrors `committee.ts` and `ring.ts` in `src/privacy/secure-sum`, which explain the constants.
+Mirrors `committee.ts` and `ring.ts` in `src/exchange/privacy/secure-sum`, which explain the constants.
 """
 
 from __future__ import annotations

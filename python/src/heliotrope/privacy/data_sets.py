@@ -1,6 +1,6 @@
 """Recognizes data that a site has used before, although it was copied, reordered, extended or shortened.
 
-Mirrors `src/privacy/ledger/data-sets.ts` and `src/island/node/ledger/identify-data.ts`, except that only CSV,
+Mirrors `src/exchange/privacy/ledger/data-sets.ts` and `src/island/node/ledger/identify-data.ts`, except that only CSV,
 TSV, JSON and JSON Lines are read as tables, and that a large folder is sampled.
 """
 

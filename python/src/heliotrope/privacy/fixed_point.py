@@ -1,7 +1,7 @@
 """Encodes an update as 32-bit words modulo 2³², whose sum over all sites cannot overflow. Pure.
 
 The last word is the site's weight, so the coordinator learns only the total weight. Mirrors `fixed-point.ts`
-and `masked.ts` in `src/privacy/secure-sum`.
+and `masked.ts` in `src/exchange/privacy/secure-sum`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The site's side of secure aggregation. Pure; mirrors `src/privacy/secure-sum/site.ts`.
+"""The site's side of secure aggregation. Pure; mirrors `src/exchange/privacy/secure-sum/site.ts`.
 
 An update is hidden by a self mask and by pairwise masks that cancel in the sum (Bonawitz et al., CCS 2017). A
 committee holds shares of all seeds, so a site may disconnect after its upload. For each site the committee

@@ -1,7 +1,7 @@
 """Sorts the keyword arguments of `train`, `serve` and `submit` into run-file keys and flags.
 
 The names of transformers, TRL and PEFT are translated by keywords.json, which `npm run generate` writes from
-src/config/training-arguments.ts. `Rule` there defines the fields of a rule.
+src/coordinator/config/training-arguments.ts. `Rule` there defines the fields of a rule.
 """
 
 from __future__ import annotations

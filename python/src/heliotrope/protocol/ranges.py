@@ -1,4 +1,4 @@
-"""Ranges of a run's one data order (capability `ranges`). Mirrors `src/protocol/ranges.ts`.
+"""Ranges of a run's one data order (capability `ranges`). Mirrors `src/exchange/protocol/ranges.ts`.
 
 The unit is the batch of one optimizer step. Step k of an island's round trains on batch k of its ranges.
 """

@@ -1,4 +1,4 @@
-"""Messages of the sliced exchange (capability `slices`). Mirrors `src/protocol/slices.ts`.
+"""Messages of the sliced exchange (capability `slices`). Mirrors `src/exchange/protocol/slices.ts`.
 
 The WebSocket carries URLs and hashes. The slices travel by HTTP, and each is encoded on its own.
 """

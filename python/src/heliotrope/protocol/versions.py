@@ -27,7 +27,7 @@ CAPABILITIES: Final = (
     "router-loss",
     "prompt-fields",
 )
-"""Optional features of this side. `src/protocol/versions.ts` describes them."""
+"""Optional features of this side. `src/exchange/protocol/versions.ts` describes them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-import { normFactors } from '../../../outer/merge.ts';
+import { normFactors } from '../../../exchange/outer/merge.ts';
 import { allIslands } from '../membership/roster.ts';
 import type { Island, MergedUpdate, RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';

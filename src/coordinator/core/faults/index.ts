@@ -6,7 +6,7 @@
  * 2. Vote: `verdict.ts` decides whether the model is better, or has a spike.
  * 3. Act: `baseline.ts` makes a better model the baseline, and `recovery.ts` undoes a lasting spike.
  * 4. Isolate: `isolation.ts` finds the island that fails alone, and `suspension.ts` bars it.
- * 5. Deliver: `src/run/faults/` chooses the result, and warns of what the votes left undecided.
+ * 5. Deliver: `src/coordinator/run/faults/` chooses the result, and warns of what the votes left undecided.
  *
  * Nothing here acts without `settings.divergence` or `settings.keepsBest`, apart from the norm limit.
  */

@@ -1,4 +1,4 @@
-import { departureCode } from '../../../protocol/released-sentences.ts';
+import { departureCode } from '../../../exchange/protocol/released-sentences.ts';
 import { allIslands } from '../membership/roster.ts';
 import { has } from '../persistent-map.ts';
 import { countTraining } from '../schedule/schedule.ts';

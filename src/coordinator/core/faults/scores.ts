@@ -1,4 +1,4 @@
-import { reportedLoss } from '../../../protocol/messages.ts';
+import { reportedLoss } from '../../../exchange/protocol/messages.ts';
 import { trainingIslands } from '../schedule/schedule.ts';
 import type { Island, RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';

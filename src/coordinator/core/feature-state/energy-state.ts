@@ -1,5 +1,5 @@
 import { NO_TOTALS, sumOfTotals } from '../../../energy/accounting/index.ts';
-import type { EnergyTotals } from '../../../protocol/energy.ts';
+import type { EnergyTotals } from '../../../exchange/protocol/energy.ts';
 
 export interface IslandEnergy {
   /** One entry per energy log, newest last. An island starts a new log when it loses its files. */

@@ -1,4 +1,4 @@
-import type { StepStatistics } from '../../../protocol/rl.ts';
+import type { StepStatistics } from '../../../exchange/protocol/rl.ts';
 
 /** The stored state, events and records of reinforcement learning. `features/rl/` holds the logic. */
 

@@ -1,6 +1,6 @@
-import { isAsynchronous } from '../../../outer/round-properties.ts';
-import { innerStepsAt } from '../../../outer/settings.ts';
-import { isEndless } from '../../../protocol/run-file/endless.ts';
+import { isAsynchronous } from '../../../exchange/outer/round-properties.ts';
+import { innerStepsAt } from '../../../exchange/outer/settings.ts';
+import { isEndless } from '../../../exchange/protocol/run-file/endless.ts';
 import { equivalentMerges } from '../merge/merge-rates.ts';
 import { countTraining } from '../schedule/schedule.ts';
 import type { Occurrence } from '../schedule/schedule-state.ts';

@@ -1,5 +1,5 @@
-import { countFragments, isMomentum } from '../../../outer/shared-momentum.ts';
-import { restoredReason } from '../../../protocol/released-sentences.ts';
+import { countFragments, isMomentum } from '../../../exchange/outer/shared-momentum.ts';
+import { restoredReason } from '../../../exchange/protocol/released-sentences.ts';
 import { blamesIslands, describeDivergence, isHalted, isRestored, recoverFromSpike } from '../faults/index.ts';
 import { joinOpenPulls, waitsWithoutIslands } from '../membership/absence.ts';
 import { connectedIslands, dismissSuspended } from '../membership/membership.ts';

@@ -1,6 +1,6 @@
-import type { OuterSettings } from '../../../outer/settings.ts';
-import { epsilonOf } from '../../../privacy/differential/accountant.ts';
-import { isEndless } from '../../../protocol/run-file/endless.ts';
+import type { OuterSettings } from '../../../exchange/outer/settings.ts';
+import { epsilonOf } from '../../../exchange/privacy/differential/accountant.ts';
+import { isEndless } from '../../../exchange/protocol/run-file/endless.ts';
 import { countTraining } from '../schedule/schedule.ts';
 import type { PendingCheckpoint, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';

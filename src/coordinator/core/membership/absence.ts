@@ -1,5 +1,5 @@
-import { isAsynchronous } from '../../../outer/round-properties.ts';
-import type { ExplainedStatus, Reason } from '../../../protocol/status.ts';
+import { isAsynchronous } from '../../../exchange/outer/round-properties.ts';
+import type { ExplainedStatus, Reason } from '../../../exchange/protocol/status.ts';
 import type { Event } from '../events.ts';
 import { isHalted } from '../faults/index.ts';
 import { startingAt } from '../merge/claims.ts';

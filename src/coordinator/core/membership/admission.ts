@@ -1,8 +1,8 @@
-import { isMaskingKey } from '../../../privacy/secure-sum/keys.ts';
-import { helloText, isSignedBy } from '../../../protocol/identity.ts';
-import { readInvitation } from '../../../protocol/invitation.ts';
-import type { IslandMessage } from '../../../protocol/messages.ts';
-import { maskingKeyText } from '../../../protocol/secure-sum.ts';
+import { isMaskingKey } from '../../../exchange/privacy/secure-sum/keys.ts';
+import { helloText, isSignedBy } from '../../../exchange/protocol/identity.ts';
+import { readInvitation } from '../../../exchange/protocol/invitation.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
+import { maskingKeyText } from '../../../exchange/protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { RunState } from '../state.ts';
 import { isKnown, type JoinCandidate, joinRejection } from './membership.ts';

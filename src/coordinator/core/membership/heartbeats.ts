@@ -1,4 +1,4 @@
-import { ListeningClock } from '../../../protocol/listening-clock.ts';
+import { ListeningClock } from '../../../exchange/protocol/listening-clock.ts';
 
 /** A longer gap between ticks is a coordinator stall, and the excess does not count against islands. */
 const MAX_TICK_MS = 1_000;

@@ -1,6 +1,6 @@
-import { sendsWhole } from '../../../outer/settings.ts';
-import type { Progress } from '../../../protocol/messages.ts';
-import type { Reason } from '../../../protocol/status.ts';
+import { sendsWhole } from '../../../exchange/outer/settings.ts';
+import type { Progress } from '../../../exchange/protocol/messages.ts';
+import type { Reason } from '../../../exchange/protocol/status.ts';
 import type { Event } from '../events.ts';
 import { barringSuspension, changeConduct, conductOf, usesTaken } from '../faults/index.ts';
 import type { Conduct } from '../faults/state.ts';

@@ -1,6 +1,6 @@
-import { siteWeight } from '../../../outer/merge.ts';
-import { panelSize, type Sampling, selectedPerRound } from '../../../outer/sampling.ts';
-import { epsilonOf } from '../../../privacy/differential/accountant.ts';
+import { siteWeight } from '../../../exchange/outer/merge.ts';
+import { panelSize, type Sampling, selectedPerRound } from '../../../exchange/outer/sampling.ts';
+import { epsilonOf } from '../../../exchange/privacy/differential/accountant.ts';
 import type { Event } from '../events.ts';
 import { emptyMap, has, keysOf, mapFrom, withEntry } from '../persistent-map.ts';
 import { trainingIslands } from '../schedule/schedule.ts';

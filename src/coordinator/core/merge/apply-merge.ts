@@ -1,5 +1,5 @@
-import { sentOverlapScaleOf } from '../../../outer/overlap-scale.ts';
-import { isMomentum } from '../../../outer/shared-momentum.ts';
+import { sentOverlapScaleOf } from '../../../exchange/outer/overlap-scale.ts';
+import { isMomentum } from '../../../exchange/outer/shared-momentum.ts';
 import { normsWith, noteMerge } from '../faults/index.ts';
 import type { NormSample } from '../faults/state.ts';
 import { spentEpsilon } from '../lifecycle/stop-rules.ts';

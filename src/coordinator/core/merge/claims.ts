@@ -1,5 +1,5 @@
-import { isAsynchronous } from '../../../outer/round-properties.ts';
-import { maxInnerSteps } from '../../../outer/settings.ts';
+import { isAsynchronous } from '../../../exchange/outer/round-properties.ts';
+import { maxInnerSteps } from '../../../exchange/outer/settings.ts';
 import type { NormSample } from '../faults/state.ts';
 import type { FragmentState, Pace, RunSettings } from '../state.ts';
 

@@ -1,6 +1,6 @@
-import { isAsynchronous, keepsUnmergedProgress } from '../../../outer/round-properties.ts';
-import type { OuterSettings } from '../../../outer/settings.ts';
-import { MAX_UPLOAD_MERGES, type SlowLinkSettings } from '../../../protocol/slow-link.ts';
+import { isAsynchronous, keepsUnmergedProgress } from '../../../exchange/outer/round-properties.ts';
+import type { OuterSettings } from '../../../exchange/outer/settings.ts';
+import { MAX_UPLOAD_MERGES, type SlowLinkSettings } from '../../../exchange/protocol/slow-link.ts';
 import type { Event } from '../events.ts';
 import {
   emptyMap,

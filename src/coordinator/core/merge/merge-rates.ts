@@ -5,9 +5,9 @@ import {
   isLone,
   PLAIN_AVERAGE,
   pretrainingRates,
-} from '../../../outer/elastic.ts';
-import { innerStepsAt, isPlainRounds } from '../../../outer/settings.ts';
-import { adjustedRates, type OuterRates, outerRatesOf, rescaledRates } from '../../../outer/strategies.ts';
+} from '../../../exchange/outer/elastic.ts';
+import { innerStepsAt, isPlainRounds } from '../../../exchange/outer/settings.ts';
+import { adjustedRates, type OuterRates, outerRatesOf, rescaledRates } from '../../../exchange/outer/strategies.ts';
 import type { MergedUpdate, RunSettings } from '../state.ts';
 
 /**

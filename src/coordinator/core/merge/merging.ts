@@ -1,4 +1,4 @@
-import { isAsynchronous } from '../../../outer/round-properties.ts';
+import { isAsynchronous } from '../../../exchange/outer/round-properties.ts';
 import { markExcluded } from '../faults/index.ts';
 import { isMerging } from '../lifecycle/stop-rules.ts';
 import { markNewcomer, regularsAmong } from '../membership/newcomers.ts';

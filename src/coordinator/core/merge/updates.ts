@@ -1,5 +1,5 @@
-import { countBatches } from '../../../protocol/ranges.ts';
-import { explainedStatus } from '../../../protocol/status.ts';
+import { countBatches } from '../../../exchange/protocol/ranges.ts';
+import { explainedStatus } from '../../../exchange/protocol/status.ts';
 import type { Event } from '../events.ts';
 import { changeConduct, conductOf, normsWith } from '../faults/index.ts';
 import { isConnected, leave } from '../membership/membership.ts';

@@ -1,5 +1,5 @@
-import { boundedExamples } from '../../../outer/example-weights.ts';
-import { weightInMerge } from '../../../outer/merge.ts';
+import { boundedExamples } from '../../../exchange/outer/example-weights.ts';
+import { weightInMerge } from '../../../exchange/outer/merge.ts';
 import { islandOf } from '../membership/roster.ts';
 import { entriesOf, mapFrom, type PersistentMap } from '../persistent-map.ts';
 import type { ArrivedUpdate, MergedUpdate } from '../state.ts';

@@ -1,6 +1,6 @@
-import { codecFor } from '../../../outer/codecs/index.ts';
-import type { Fragment } from '../../../outer/fragments/fragments.ts';
-import { mergedCodec, type OuterSettings } from '../../../outer/settings.ts';
+import { codecFor } from '../../../exchange/outer/codecs/index.ts';
+import type { Fragment } from '../../../exchange/outer/fragments/fragments.ts';
+import { mergedCodec, type OuterSettings } from '../../../exchange/outer/settings.ts';
 
 export interface Delivery {
   readonly island: string;

@@ -1,6 +1,6 @@
-import { codecFor } from '../../../outer/codecs/index.ts';
-import type { Fragment } from '../../../outer/fragments/fragments.ts';
-import { isPlainRounds } from '../../../outer/settings.ts';
+import { codecFor } from '../../../exchange/outer/codecs/index.ts';
+import type { Fragment } from '../../../exchange/outer/fragments/fragments.ts';
+import { isPlainRounds } from '../../../exchange/outer/settings.ts';
 import { islandOf } from '../membership/roster.ts';
 import type { RunSettings, RunState } from '../state.ts';
 import { assignedWorkOf } from '../work/work-ledger.ts';

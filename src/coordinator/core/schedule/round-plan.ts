@@ -1,6 +1,6 @@
-import { shortestRound } from '../../../outer/elastic.ts';
-import { innerStepsAt } from '../../../outer/settings.ts';
-import { isEndless } from '../../../protocol/run-file/endless.ts';
+import { shortestRound } from '../../../exchange/outer/elastic.ts';
+import { innerStepsAt } from '../../../exchange/outer/settings.ts';
+import { isEndless } from '../../../exchange/protocol/run-file/endless.ts';
 import { diskIntervalMs } from '../lifecycle/intervals.ts';
 import { copiesLoneUpdate } from '../merge/merge-rates.ts';
 import { emptyMap, entryOf, has, mapFrom, valuesOf } from '../persistent-map.ts';

@@ -1,4 +1,4 @@
-import { isPlainRounds } from '../../../outer/settings.ts';
+import { isPlainRounds } from '../../../exchange/outer/settings.ts';
 import { entryOf } from '../persistent-map.ts';
 import type { RunSettings, RunState } from '../state.ts';
 import type { Transition } from '../transition.ts';

@@ -1,5 +1,5 @@
-import { innerStepsAt, type OuterSettings } from '../../../outer/settings.ts';
-import { isMomentum } from '../../../outer/shared-momentum.ts';
+import { innerStepsAt, type OuterSettings } from '../../../exchange/outer/settings.ts';
+import { isMomentum } from '../../../exchange/outer/shared-momentum.ts';
 import type { ControlMessage, Event } from '../events.ts';
 import { canUpload, islandOf, trainingNames } from '../membership/roster.ts';
 import { maxProgress } from '../merge/claims.ts';

@@ -1,6 +1,6 @@
-import type { BaseStorage } from '../../../protocol/base-storage.ts';
-import type { ScoreSum } from '../../../protocol/secure-sum.ts';
-import type { SiteMetrics } from '../../../protocol/site-metrics.ts';
+import type { BaseStorage } from '../../../exchange/protocol/base-storage.ts';
+import type { ScoreSum } from '../../../exchange/protocol/secure-sum.ts';
+import type { SiteMetrics } from '../../../exchange/protocol/site-metrics.ts';
 
 /** The state of a validation in progress, as plain JSON. The logic is in `evaluation.ts`. */
 

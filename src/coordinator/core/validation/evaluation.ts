@@ -1,5 +1,5 @@
-import { MAX_SCORE } from '../../../privacy/secure-sum/scores.ts';
-import type { BaseStorage } from '../../../protocol/base-storage.ts';
+import { MAX_SCORE } from '../../../exchange/privacy/secure-sum/scores.ts';
+import type { BaseStorage } from '../../../exchange/protocol/base-storage.ts';
 import type { Event } from '../events.ts';
 import {
   HOST,

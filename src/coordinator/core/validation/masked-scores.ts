@@ -1,8 +1,8 @@
 /** A validation under secure aggregation, in which the host learns only the sum of the sites' results. */
 
-import { type PooledScores, pooledScores, scoreCount } from '../../../model-metrics/score-vector.ts';
-import { addMaskedScores, openScores } from '../../../privacy/secure-sum/scores.ts';
-import { MAX_SUM_SITES } from '../../../protocol/secure-sum.ts';
+import { addMaskedScores, openScores } from '../../../exchange/privacy/secure-sum/scores.ts';
+import { MAX_SUM_SITES } from '../../../exchange/protocol/secure-sum.ts';
+import { type PooledScores, pooledScores, scoreCount } from '../../../ml/metrics/score-vector.ts';
 import type { Island } from '../state.ts';
 import type { Transition } from '../transition.ts';
 import { metricsShape } from './evaluation-requests.ts';

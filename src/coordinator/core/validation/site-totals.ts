@@ -1,4 +1,4 @@
-import { addTotals, isConsistent, sum, type Totals, type TotalsShape } from '../../../model-metrics/totals.ts';
+import { addTotals, isConsistent, sum, type Totals, type TotalsShape } from '../../../ml/metrics/totals.ts';
 import type { EvaluationPart } from './evaluation-state.ts';
 
 /** The sum of the metrics that federation sites reported in a final validation. Self-reported, unverified. */

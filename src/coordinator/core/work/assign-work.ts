@@ -1,5 +1,11 @@
-import { effectiveIslands, innerRateFactor } from '../../../outer/elastic.ts';
-import { countBatches, joinRanges, MAX_ASSIGNED_RANGES, type Ranges, sliceRanges } from '../../../protocol/ranges.ts';
+import { effectiveIslands, innerRateFactor } from '../../../exchange/outer/elastic.ts';
+import {
+  countBatches,
+  joinRanges,
+  MAX_ASSIGNED_RANGES,
+  type Ranges,
+  sliceRanges,
+} from '../../../exchange/protocol/ranges.ts';
 import { trainingNames } from '../membership/roster.ts';
 import { lateOf } from '../merge/late-updates.ts';
 import { emptyMap, entriesOf, entryOf, has, mapFrom, withEntries, withEntry, withoutEntry } from '../persistent-map.ts';

@@ -2,7 +2,7 @@
  * The tokens that islands have computed, for reports. Only an island knows its unmerged work, so its count is accepted
  * unless it is far beyond the work that the coordinator has counted for the whole run.
  */
-import { maxInnerSteps } from '../../../outer/settings.ts';
+import { maxInnerSteps } from '../../../exchange/outer/settings.ts';
 import { totalProgress } from '../membership/membership.ts';
 import { entryOf } from '../persistent-map.ts';
 import { type Island, type RunSettings, type RunState, runStepOf } from '../state.ts';

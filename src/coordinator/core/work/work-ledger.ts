@@ -1,4 +1,4 @@
-import { type BatchRange, countBatches, joinRanges, type Ranges } from '../../../protocol/ranges.ts';
+import { type BatchRange, countBatches, joinRanges, type Ranges } from '../../../exchange/protocol/ranges.ts';
 import { emptyMap, entryOf, valuesOf } from '../persistent-map.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../state.ts';
 import type { AssignedWork, WorkState } from './work-state.ts';

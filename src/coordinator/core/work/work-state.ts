@@ -1,4 +1,4 @@
-import type { Ranges } from '../../../protocol/ranges.ts';
+import type { Ranges } from '../../../exchange/protocol/ranges.ts';
 import type { PersistentMap } from '../persistent-map.ts';
 
 /**

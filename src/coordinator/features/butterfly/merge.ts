@@ -1,5 +1,5 @@
-import type { OuterSettings } from '../../../outer/settings.ts';
-import { MAX_CHUNKS } from '../../../protocol/butterfly.ts';
+import type { OuterSettings } from '../../../exchange/outer/settings.ts';
+import { MAX_CHUNKS } from '../../../exchange/protocol/butterfly.ts';
 import type { Event } from '../../core/events.ts';
 import { canUpload } from '../../core/membership/roster.ts';
 import { lateOf } from '../../core/merge/late-updates.ts';

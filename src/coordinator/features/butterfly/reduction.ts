@@ -1,6 +1,6 @@
-import { chunkBounds } from '../../../outer/chunks.ts';
-import { encodedBytes } from '../../../outer/codecs/numbers.ts';
-import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
+import { chunkBounds } from '../../../exchange/outer/chunks.ts';
+import { encodedBytes } from '../../../exchange/outer/codecs/numbers.ts';
+import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../exchange/protocol/butterfly.ts';
 
 /**
  * Schedules the reduce-scatter of one merge: each chunk is summed by one island. An island that leaves or straggles is

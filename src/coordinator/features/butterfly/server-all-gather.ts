@@ -1,6 +1,6 @@
-import type { Gather, PeerAddress } from '../../../protocol/butterfly.ts';
-import type { Packed } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
+import type { Gather, PeerAddress } from '../../../exchange/protocol/butterfly.ts';
+import type { Packed } from '../../../exchange/protocol/frame.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
 import type { Peer } from '../../server/peer.ts';
 
 export interface AllGatherMember {

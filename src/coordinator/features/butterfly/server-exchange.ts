@@ -1,8 +1,8 @@
 import { randomInt } from 'node:crypto';
-import { chunkCount } from '../../../outer/chunks.ts';
-import { scalesOf } from '../../../outer/merge.ts';
-import type { Gather, Listens, Offer, PeerAddress } from '../../../protocol/butterfly.ts';
-import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
+import { chunkCount } from '../../../exchange/outer/chunks.ts';
+import { scalesOf } from '../../../exchange/outer/merge.ts';
+import type { Gather, Listens, Offer, PeerAddress } from '../../../exchange/protocol/butterfly.ts';
+import type { Content, Packed, Transfer } from '../../../exchange/protocol/frame.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Effect, Event } from '../../core/events.ts';
 import { allIslands, islandOf } from '../../core/membership/roster.ts';

@@ -6,7 +6,7 @@ import {
   PROBE,
   peerToken,
   piecePath,
-} from '../../../protocol/butterfly.ts';
+} from '../../../exchange/protocol/butterfly.ts';
 import type { Island } from '../../core/state.ts';
 
 /** Peers dial only the IP address of an island's coordinator connection, so it cannot direct them at a third party. */

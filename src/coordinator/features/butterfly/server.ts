@@ -1,4 +1,4 @@
-import { offerHash } from '../../../protocol/butterfly.ts';
+import { offerHash } from '../../../exchange/protocol/butterfly.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import { Butterfly } from './server-exchange.ts';

@@ -1,5 +1,5 @@
-import type { Reduce } from '../../../protocol/butterfly.ts';
-import type { Content } from '../../../protocol/frame.ts';
+import type { Reduce } from '../../../exchange/protocol/butterfly.ts';
+import type { Content } from '../../../exchange/protocol/frame.ts';
 import type { Reduction } from './reduction.ts';
 
 export interface ChunkSumReport {

@@ -1,4 +1,4 @@
-import type { CircumstanceId } from '../../../combinations/features.ts';
+import type { CircumstanceId } from '../../../exchange/combinations/features.ts';
 import {
   conflictsOf,
   type FoundConflict,
@@ -6,11 +6,11 @@ import {
   noticeOf,
   refusalError,
   restrictionsAmong,
-} from '../../../combinations/lookup.ts';
-import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
-import { offersResult } from '../../../protocol/run-file/publish.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
+} from '../../../exchange/combinations/lookup.ts';
+import { holdsOutOwn } from '../../../exchange/protocol/run-file/job.ts';
+import { offersResult } from '../../../exchange/protocol/run-file/publish.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Hello, Peer } from '../../server/peer.ts';

@@ -1,6 +1,6 @@
 import { drawnWh, NO_TOTALS } from '../../../energy/accounting/index.ts';
-import type { EnergyTotals } from '../../../protocol/energy.ts';
-import { explainedStatus } from '../../../protocol/status.ts';
+import type { EnergyTotals } from '../../../exchange/protocol/energy.ts';
+import { explainedStatus } from '../../../exchange/protocol/status.ts';
 import type { Event } from '../../core/events.ts';
 import type { EnergyAccount, EnergyClaim, EnergyRejection } from '../../core/feature-state/energy-state.ts';
 import { type IslandEnergy, islandTotals } from '../../core/feature-state/energy-state.ts';

@@ -8,8 +8,8 @@ import {
   SUSTAINABLE_WEB_DESIGN,
   sumOfTotals,
 } from '../../../energy/accounting/index.ts';
-import type { EnergyTotals, UnreportedEnergy } from '../../../protocol/energy.ts';
-import type { Progress } from '../../../protocol/messages.ts';
+import type { EnergyTotals, UnreportedEnergy } from '../../../exchange/protocol/energy.ts';
+import type { Progress } from '../../../exchange/protocol/messages.ts';
 import { islandTotals } from '../../core/feature-state/energy-state.ts';
 import { totalProgress } from '../../core/membership/membership.ts';
 import type { Island } from '../../core/state.ts';

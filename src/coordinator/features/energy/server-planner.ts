@@ -7,11 +7,11 @@ import {
   type RunPlan,
 } from '../../../energy/schedule/run-plan.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
-import { isMomentum } from '../../../outer/shared-momentum.ts';
-import type { GridPlan, IslandForecast } from '../../../protocol/forecast.ts';
-import type { CoordinatorMessage } from '../../../protocol/messages.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { explainedStatus } from '../../../protocol/status.ts';
+import { isMomentum } from '../../../exchange/outer/shared-momentum.ts';
+import type { GridPlan, IslandForecast } from '../../../exchange/protocol/forecast.ts';
+import type { CoordinatorMessage } from '../../../exchange/protocol/messages.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { explainedStatus } from '../../../exchange/protocol/status.ts';
 import type { RunRecord } from '../../core/events.ts';
 import { islandOf } from '../../core/membership/roster.ts';
 import { has } from '../../core/persistent-map.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Traffic } from '../../../net/traffic-counter.ts';
+import type { Traffic } from '../../../exchange/net/traffic-counter.ts';
 import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import type { RunState } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';

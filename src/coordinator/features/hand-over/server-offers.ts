@@ -1,5 +1,5 @@
 /** Sends the stored optimizer state to an island, for a hand-over or a warm start. */
-import { contentHash } from '../../../protocol/hash.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
 import { isDiscarded } from '../../core/faults/index.ts';
 import { has } from '../../core/persistent-map.ts';
 import type { RunState } from '../../core/state.ts';

@@ -4,7 +4,7 @@ import {
   SMALL_STATE_BYTES,
   type StatePart,
   statePartBytes,
-} from '../../../protocol/hand-over.ts';
+} from '../../../exchange/protocol/hand-over.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { diskIntervalMs } from '../../core/lifecycle/intervals.ts';
 import type { Peer } from '../../server/peer.ts';

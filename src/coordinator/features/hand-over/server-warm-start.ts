@@ -1,4 +1,4 @@
-import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts';
+import { maxStateBytes, STATE_PART_BYTES } from '../../../exchange/protocol/hand-over.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';

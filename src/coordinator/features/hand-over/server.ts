@@ -1,5 +1,5 @@
-import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts';
-import { contentHash } from '../../../protocol/hash.ts';
+import { maxStateBytes, STATE_PART_BYTES } from '../../../exchange/protocol/hand-over.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { currentPlan } from '../../core/schedule/round-state.ts';
 import { isOver } from '../../core/state.ts';

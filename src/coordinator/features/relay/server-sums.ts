@@ -1,5 +1,5 @@
-import type { Content, Transfer } from '../../../protocol/frame.ts';
-import { RefusedForNow } from '../../../protocol/refusal.ts';
+import type { Content, Transfer } from '../../../exchange/protocol/frame.ts';
+import { RefusedForNow } from '../../../exchange/protocol/refusal.ts';
 import type { Effect, Event, Region } from '../../core/events.ts';
 import { relaySumName } from '../../core/merge/weights.ts';
 import { entryOf, type PersistentMap } from '../../core/persistent-map.ts';

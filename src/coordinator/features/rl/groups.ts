@@ -1,5 +1,5 @@
-import type { Receipt } from '../../../protocol/receipts.ts';
-import { type Completion, countTokens, type ScoredGroup, type StepStatistics } from '../../../protocol/rl.ts';
+import type { Receipt } from '../../../exchange/protocol/receipts.ts';
+import { type Completion, countTokens, type ScoredGroup, type StepStatistics } from '../../../exchange/protocol/rl.ts';
 import type { RlRecord } from '../../core/feature-state/rl-state.ts';
 import type { RlTask, TaskPrompt } from '../../server/rl-task.ts';
 

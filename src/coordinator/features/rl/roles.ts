@@ -1,4 +1,4 @@
-import type { Role } from '../../../protocol/rl.ts';
+import type { Role } from '../../../exchange/protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import type { RunState } from '../../core/state.ts';

@@ -1,13 +1,13 @@
 import { randomInt } from 'node:crypto';
-import { isSignedBy } from '../../../protocol/identity.ts';
-import type { IslandMessage } from '../../../protocol/messages.ts';
+import { isSignedBy } from '../../../exchange/protocol/identity.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
 import {
   MAX_GROUPS_PER_REQUEST,
   type RlBatch,
   type RlRollouts,
   type RlVerdicts,
   rolloutClaim,
-} from '../../../protocol/rl.ts';
+} from '../../../exchange/protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import { runStepOf } from '../../core/state.ts';

@@ -1,5 +1,5 @@
-import { DATA_PATH } from '../../../protocol/delivery.ts';
-import type { Role } from '../../../protocol/rl.ts';
+import { DATA_PATH } from '../../../exchange/protocol/delivery.ts';
+import type { Role } from '../../../exchange/protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';

@@ -1,5 +1,5 @@
-import type { Receipt } from '../../../protocol/receipts.ts';
-import { countTokens } from '../../../protocol/rl.ts';
+import type { Receipt } from '../../../exchange/protocol/receipts.ts';
+import { countTokens } from '../../../exchange/protocol/rl.ts';
 import type { Group } from './groups.ts';
 
 /** An island is banned once this many of its last {@link WINDOW} groups are rejected. Fewer only go unpaid. */

@@ -1,4 +1,4 @@
-import { countTokens } from '../../../protocol/rl.ts';
+import { countTokens } from '../../../exchange/protocol/rl.ts';
 import type { RlRecord } from '../../core/feature-state/rl-state.ts';
 import type { RlTask, TaskPrompt } from '../../server/rl-task.ts';
 import { type Group, mean } from './groups.ts';

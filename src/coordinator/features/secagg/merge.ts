@@ -1,14 +1,14 @@
-import { boundedExamples, maxWeightRatioOf, wholeExamplesOf } from '../../../outer/example-weights.ts';
-import { weightInMerge } from '../../../outer/merge.ts';
-import { innerStepsAt, type OuterSettings } from '../../../outer/settings.ts';
-import { nextClip } from '../../../privacy/differential/adaptive-clip.ts';
+import { boundedExamples, maxWeightRatioOf, wholeExamplesOf } from '../../../exchange/outer/example-weights.ts';
+import { weightInMerge } from '../../../exchange/outer/merge.ts';
+import { innerStepsAt, type OuterSettings } from '../../../exchange/outer/settings.ts';
+import { nextClip } from '../../../exchange/privacy/differential/adaptive-clip.ts';
 import {
   countHiding,
   MAX_COMPLETE_SITES,
   MAX_SUM_SITES,
   type Sum,
   trainedSteps,
-} from '../../../protocol/secure-sum.ts';
+} from '../../../exchange/protocol/secure-sum.ts';
 import type { Event } from '../../core/events.ts';
 import { sumsOf } from '../../core/membership/sampling.ts';
 import { merge } from '../../core/merge/merging.ts';

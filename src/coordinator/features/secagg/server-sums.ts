@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { contextOf, type SumContext } from '../../../privacy/secure-sum/committee.ts';
-import type { Mask } from '../../../privacy/secure-sum/masks.ts';
-import { isRingConnected, partnersOf } from '../../../privacy/secure-sum/ring.ts';
-import { answerBytes, unmask } from '../../../privacy/secure-sum/unmask.ts';
-import { fromBase64, isSignedBy } from '../../../protocol/identity.ts';
-import type { IslandMessage } from '../../../protocol/messages.ts';
+import { contextOf, type SumContext } from '../../../exchange/privacy/secure-sum/committee.ts';
+import type { Mask } from '../../../exchange/privacy/secure-sum/masks.ts';
+import { isRingConnected, partnersOf } from '../../../exchange/privacy/secure-sum/ring.ts';
+import { answerBytes, unmask } from '../../../exchange/privacy/secure-sum/unmask.ts';
+import { fromBase64, isSignedBy } from '../../../exchange/protocol/identity.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
 import {
   type Contributor,
   SEED_BYTES,
@@ -13,7 +13,7 @@ import {
   unmaskText,
   type Witness,
   witnessText,
-} from '../../../protocol/secure-sum.ts';
+} from '../../../exchange/protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { UnmaskedSum } from '../../aggregation/aggregation.ts';
 import { SpillBuffer } from '../../aggregation/spill-buffer.ts';

@@ -1,8 +1,8 @@
-import { innerStepsAt } from '../../../outer/settings.ts';
-import { bytesOf, type UpCodec } from '../../../outer/up-codecs.ts';
-import type { NumberCodecName } from '../../../protocol/codec-names.ts';
-import type { Manifest } from '../../../protocol/manifest.ts';
-import { MAX_UPLOAD_MERGES } from '../../../protocol/slow-link.ts';
+import { innerStepsAt } from '../../../exchange/outer/settings.ts';
+import { bytesOf, type UpCodec } from '../../../exchange/outer/up-codecs.ts';
+import type { NumberCodecName } from '../../../exchange/protocol/codec-names.ts';
+import type { Manifest } from '../../../exchange/protocol/manifest.ts';
+import { MAX_UPLOAD_MERGES } from '../../../exchange/protocol/slow-link.ts';
 import type { Event } from '../../core/events.ts';
 import { allowsLateUpdates } from '../../core/merge/late-updates.ts';
 import { currentPlan } from '../../core/schedule/round-state.ts';

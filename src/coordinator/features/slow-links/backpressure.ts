@@ -1,5 +1,5 @@
-import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
-import { explainedStatus } from '../../../protocol/status.ts';
+import { type OuterSettings, sendsWhole } from '../../../exchange/outer/settings.ts';
+import { explainedStatus } from '../../../exchange/protocol/status.ts';
 import { backoffMs } from '../../../util/backoff.ts';
 import { leave } from '../../core/membership/membership.ts';
 import { keysOf } from '../../core/persistent-map.ts';

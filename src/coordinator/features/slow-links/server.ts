@@ -1,4 +1,4 @@
-import type { NumberCodecName } from '../../../protocol/codec-names.ts';
+import type { NumberCodecName } from '../../../exchange/protocol/codec-names.ts';
 import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';

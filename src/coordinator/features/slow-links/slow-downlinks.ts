@@ -1,5 +1,5 @@
-import { isAsynchronous } from '../../../outer/round-properties.ts';
-import type { OuterSettings } from '../../../outer/settings.ts';
+import { isAsynchronous } from '../../../exchange/outer/round-properties.ts';
+import type { OuterSettings } from '../../../exchange/outer/settings.ts';
 import type { Downlink, Event } from '../../core/events.ts';
 import { islandOf } from '../../core/membership/roster.ts';
 import {

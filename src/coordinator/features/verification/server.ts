@@ -1,4 +1,4 @@
-import { ANSWER_PART_BYTES } from '../../../protocol/step-checks.ts';
+import { ANSWER_PART_BYTES } from '../../../exchange/protocol/step-checks.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';

@@ -1,4 +1,4 @@
-import type { IslandMessage } from '../../../protocol/messages.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
 import { type Bytes, type Floats, floatBytes, isStored, release, zerosLike } from '../../../util/floats.ts';
 import type { CoordinatorConnection, IslandPlatform, Span } from '../platform.ts';
 import { type IslandEvent, type IslandState, newIsland } from '../state.ts';

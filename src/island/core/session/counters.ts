@@ -1,6 +1,6 @@
-import { epsilonText } from '../../../privacy/ledger/totals.ts';
-import { NO_PROGRESS, type Progress } from '../../../protocol/messages.ts';
-import type { Unit } from '../../../protocol/run-file/job.ts';
+import { epsilonText } from '../../../exchange/privacy/ledger/totals.ts';
+import { NO_PROGRESS, type Progress } from '../../../exchange/protocol/messages.ts';
+import type { Unit } from '../../../exchange/protocol/run-file/job.ts';
 import type { IslandPlatform } from '../platform.ts';
 import type { IslandTrainer } from '../trainer-interface.ts';
 

@@ -1,6 +1,6 @@
-import type { Content, EncodedFragment, MaskedFragment, Transfer } from '../../../protocol/frame.ts';
-import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { ScoreSum } from '../../../protocol/secure-sum.ts';
+import type { Content, EncodedFragment, MaskedFragment, Transfer } from '../../../exchange/protocol/frame.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
+import type { ScoreSum } from '../../../exchange/protocol/secure-sum.ts';
 import type { Floats } from '../../../util/floats.ts';
 import type { IslandEffect, Welcome } from '../state.ts';
 import type { IslandStep } from '../trainer-interface.ts';

@@ -1,6 +1,6 @@
-import { slicesOf } from '../../../outer/slices.ts';
-import type { NumberCodecName } from '../../../protocol/codec-names.ts';
-import type { Content, EncodedFragment } from '../../../protocol/frame.ts';
+import { slicesOf } from '../../../exchange/outer/slices.ts';
+import type { NumberCodecName } from '../../../exchange/protocol/codec-names.ts';
+import type { Content, EncodedFragment } from '../../../exchange/protocol/frame.ts';
 import { type Floats, hold, isStored, release, retain } from '../../../util/floats.ts';
 import { formatOf } from '../fragment-exchange.ts';
 import type { SlicedUpdate } from '../platform.ts';

@@ -1,7 +1,7 @@
-import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { base64url, type Identity, updateText } from '../../../protocol/identity.ts';
-import { sliceHash, slicesHash, type UploadBegin } from '../../../protocol/slices.ts';
+import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../exchange/protocol/frame.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { base64url, type Identity, updateText } from '../../../exchange/protocol/identity.ts';
+import { sliceHash, slicesHash, type UploadBegin } from '../../../exchange/protocol/slices.ts';
 import type { SlicedUpdate } from '../platform.ts';
 import type { Welcome } from '../state.ts';
 

@@ -1,6 +1,6 @@
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
-import { addPayload, chunkCount, cutIntoChunks, squaresIn } from '../../../outer/chunks.ts';
-import { encodedBytes, encodeNumbers } from '../../../outer/codecs/numbers.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
+import { addPayload, chunkCount, cutIntoChunks, squaresIn } from '../../../exchange/outer/chunks.ts';
+import { encodedBytes, encodeNumbers } from '../../../exchange/outer/codecs/numbers.ts';
 import {
   type Gather,
   type Listens,
@@ -8,11 +8,11 @@ import {
   offerHash,
   type Reduce,
   sumCodecOf,
-} from '../../../protocol/butterfly.ts';
-import { codecParts } from '../../../protocol/codec-names.ts';
-import type { Content, Packed, Payload, Transfer } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { type Identity, updateText } from '../../../protocol/identity.ts';
+} from '../../../exchange/protocol/butterfly.ts';
+import { codecParts } from '../../../exchange/protocol/codec-names.ts';
+import type { Content, Packed, Payload, Transfer } from '../../../exchange/protocol/frame.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { type Identity, updateText } from '../../../exchange/protocol/identity.ts';
 import type { DirectExchange } from './direct-link.ts';
 import { downloadPiece, type PieceRequest, withStragglerTimeout } from './piece-client.ts';
 import { PieceServer } from './piece-server.ts';

@@ -1,7 +1,7 @@
-import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
-import type { Gather, Listens, Offer, Reduce } from '../../../protocol/butterfly.ts';
-import type { Packed, Transfer } from '../../../protocol/frame.ts';
-import type { CoordinatorMessage } from '../../../protocol/messages.ts';
+import { type Fragment, fragmentsIn } from '../../../exchange/outer/fragments/fragments.ts';
+import type { Gather, Listens, Offer, Reduce } from '../../../exchange/protocol/butterfly.ts';
+import type { Packed, Transfer } from '../../../exchange/protocol/frame.ts';
+import type { CoordinatorMessage } from '../../../exchange/protocol/messages.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { type ExtendSocket, LINK_OVER, type LinkSocket, type SocketExtension } from '../../transport/extension.ts';
 

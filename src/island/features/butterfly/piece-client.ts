@@ -1,7 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
-import { cryptPiece, type HeldPart, type PeerAddress, peerToken, piecePath } from '../../../protocol/butterfly.ts';
-import { contentHash } from '../../../protocol/hash.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
+import {
+  cryptPiece,
+  type HeldPart,
+  type PeerAddress,
+  peerToken,
+  piecePath,
+} from '../../../exchange/protocol/butterfly.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
 import { PEER_STALL_MS, pieceTimeoutMs, stragglerTimeoutMs } from './timeouts.ts';
 
 /** Consecutive attempts without progress before giving up on a peer. */

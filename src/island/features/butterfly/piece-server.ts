@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
 import {
   cryptPiece,
   type HeldPart,
@@ -9,8 +9,8 @@ import {
   PROBE,
   peerToken,
   readPiecePath,
-} from '../../../protocol/butterfly.ts';
-import type { Payload } from '../../../protocol/frame.ts';
+} from '../../../exchange/protocol/butterfly.ts';
+import type { Payload } from '../../../exchange/protocol/frame.ts';
 
 /** Bytes encrypted at a time. This limits memory when many peers download a large piece. */
 const WINDOW_BYTES = 1024 * 1024;

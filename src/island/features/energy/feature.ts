@@ -1,5 +1,5 @@
-import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { ExplainedStatus } from '../../../protocol/status.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
+import type { ExplainedStatus } from '../../../exchange/protocol/status.ts';
 import type { RunEnergyLog } from '../../core/platform.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { IslandFeature, SessionHooks } from '../../core/session/feature.ts';

@@ -9,8 +9,8 @@ import {
   shareOf,
 } from '../../../energy/policy/index.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
-import type { GridPlan, SiteShare } from '../../../protocol/forecast.ts';
-import type { ExplainedStatus } from '../../../protocol/status.ts';
+import type { GridPlan, SiteShare } from '../../../exchange/protocol/forecast.ts';
+import type { ExplainedStatus } from '../../../exchange/protocol/status.ts';
 import type { OwnerRules } from '../../core/platform.ts';
 
 /** Source of a site's power readings and forecast: measured, modelled or simulated. */

@@ -1,5 +1,5 @@
-import type { GridPlan, IslandForecast, SiteShare } from '../../../protocol/forecast.ts';
-import type { ExplainedStatus } from '../../../protocol/status.ts';
+import type { GridPlan, IslandForecast, SiteShare } from '../../../exchange/protocol/forecast.ts';
+import type { ExplainedStatus } from '../../../exchange/protocol/status.ts';
 import type { CoordinatorConnection, OwnerRules } from '../../core/platform.ts';
 import type { IslandState } from '../../core/state.ts';
 import { maySleep } from './pause.ts';

@@ -1,4 +1,4 @@
-import { type ExplainedStatus, explainedStatus } from '../../../protocol/status.ts';
+import { type ExplainedStatus, explainedStatus } from '../../../exchange/protocol/status.ts';
 import { type FragmentClock, keepsWork } from '../../core/fragment-clock.ts';
 import { reportDue } from '../../core/rounds.ts';
 import type { IslandState } from '../../core/state.ts';

@@ -1,7 +1,7 @@
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { MAX_LOSS_SCALE } from '../../../ml/training/loss-scaler.ts';
 import type { TrainingEngine } from '../../../ml/training/training-engine.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { unpackHandedState } from './handed-state.ts';
 import { impossibleState } from './optimizer-state.ts';
 

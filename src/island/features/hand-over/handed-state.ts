@@ -1,12 +1,12 @@
 /** The optimizer state of a hand-over: the format of verified work, in a long run with its moments in bfloat16. */
 
+import { handedValueBytes } from '../../../exchange/protocol/hand-over.ts';
+import { assignsWork } from '../../../exchange/protocol/run-file/job.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import { bfloat16ToFloat32, float32ToBfloat16 } from '../../../ml/tensor/half.ts';
 import { elementsOf, type ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
-import { handedValueBytes } from '../../../protocol/hand-over.ts';
-import { assignsWork } from '../../../protocol/run-file/job.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { packOptimizerState, unpackOptimizerState } from './optimizer-state.ts';
 
 /** Four float64 counters. */

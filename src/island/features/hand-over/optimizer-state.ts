@@ -1,7 +1,7 @@
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import { elementsOf, type ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { eachPiece, sourcesOf } from '../../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**

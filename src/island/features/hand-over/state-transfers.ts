@@ -5,7 +5,7 @@ import {
   type StatePart,
   statePartBytes,
   statePartsOf,
-} from '../../../protocol/hand-over.ts';
+} from '../../../exchange/protocol/hand-over.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { SessionHooks } from '../../core/session/feature.ts';

@@ -4,8 +4,8 @@
  * the coordinator is not involved.
  */
 
-import type { Content, EncodedFragment, Packed } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
+import type { Content, EncodedFragment, Packed } from '../../../exchange/protocol/frame.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
 import type { Floats } from '../../../util/floats.ts';
 import type { FragmentClock } from '../../core/fragment-clock.ts';
 import type { IslandEffect } from '../../core/state.ts';

@@ -1,4 +1,4 @@
-import type { RlBatch, RlPrompts, Role } from '../../../protocol/rl.ts';
+import type { RlBatch, RlPrompts, Role } from '../../../exchange/protocol/rl.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { IslandFeature, SessionHooks, StepSource } from '../../core/session/feature.ts';
 import { malformedMessage } from '../../core/transition.ts';

@@ -1,6 +1,6 @@
-import type { RlBatch } from '../../../protocol/rl.ts';
-import type { RlSettings } from '../../../protocol/run-file/rl.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
+import type { RlBatch } from '../../../exchange/protocol/rl.ts';
+import type { RlSettings } from '../../../exchange/protocol/run-file/rl.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { RoleWorker } from './role.ts';
 

@@ -1,6 +1,6 @@
-import { learningRateSum } from '../../../model-layout/layout.ts';
-import { targetUpdates } from '../../../outer/sampling.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { targetUpdates } from '../../../exchange/outer/sampling.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { learningRateSum } from '../../../ml/layout/layout.ts';
 import { type Floats, loadFloats } from '../../../util/floats.ts';
 
 /** An island's SCAFFOLD state: the global (`mean`) and local (`own`) control variates, null until first computed. */

@@ -1,16 +1,16 @@
-import { maxWeightRatioOf, secureShare } from '../../../outer/example-weights.ts';
-import { siteWeight, weightInMerge } from '../../../outer/merge.ts';
-import type { DifferentialPrivacy, OuterSettings } from '../../../outer/settings.ts';
-import { epsilonOf } from '../../../privacy/differential/accountant.ts';
-import { contextOf, type SumContext } from '../../../privacy/secure-sum/committee.ts';
-import { type MaskingKeys, newMaskingKeys } from '../../../privacy/secure-sum/keys.ts';
-import type { MaskingOptions } from '../../../privacy/secure-sum/masked.ts';
-import { isRingConnected } from '../../../privacy/secure-sum/ring.ts';
-import { maskScores } from '../../../privacy/secure-sum/scores.ts';
-import { maskingOf, sharesOf } from '../../../privacy/secure-sum/site.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { base64url, fromBase64, type Identity, isSignedBy, updateText } from '../../../protocol/identity.ts';
-import type { CoordinatorMessage, IslandMessage } from '../../../protocol/messages.ts';
+import { maxWeightRatioOf, secureShare } from '../../../exchange/outer/example-weights.ts';
+import { siteWeight, weightInMerge } from '../../../exchange/outer/merge.ts';
+import type { DifferentialPrivacy, OuterSettings } from '../../../exchange/outer/settings.ts';
+import { epsilonOf } from '../../../exchange/privacy/differential/accountant.ts';
+import { contextOf, type SumContext } from '../../../exchange/privacy/secure-sum/committee.ts';
+import { type MaskingKeys, newMaskingKeys } from '../../../exchange/privacy/secure-sum/keys.ts';
+import type { MaskingOptions } from '../../../exchange/privacy/secure-sum/masked.ts';
+import { isRingConnected } from '../../../exchange/privacy/secure-sum/ring.ts';
+import { maskScores } from '../../../exchange/privacy/secure-sum/scores.ts';
+import { maskingOf, sharesOf } from '../../../exchange/privacy/secure-sum/site.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { base64url, fromBase64, type Identity, isSignedBy, updateText } from '../../../exchange/protocol/identity.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../../exchange/protocol/messages.ts';
 import {
   ANSWER_PART_BYTES,
   type Contributor,
@@ -23,7 +23,7 @@ import {
   trainedSteps,
   unmaskText,
   witnessText,
-} from '../../../protocol/secure-sum.ts';
+} from '../../../exchange/protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { IslandPlatform } from '../../core/platform.ts';
 

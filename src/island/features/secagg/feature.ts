@@ -1,5 +1,5 @@
-import { maxWeightRatioOf } from '../../../outer/example-weights.ts';
-import { innerStepsAt, type OuterSettings } from '../../../outer/settings.ts';
+import { maxWeightRatioOf } from '../../../exchange/outer/example-weights.ts';
+import { innerStepsAt, type OuterSettings } from '../../../exchange/outer/settings.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { IslandFeature, SessionHooks } from '../../core/session/feature.ts';

@@ -1,9 +1,9 @@
-import { codecFor } from '../../../outer/codecs/index.ts';
-import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
-import { mergedCodec } from '../../../outer/settings.ts';
-import { bytesPerRound } from '../../../outer/shared-momentum.ts';
-import { bitRate } from '../../../protocol/link-quality.ts';
-import { describeSlowLink, type SlowLinkSettings } from '../../../protocol/slow-link.ts';
+import { codecFor } from '../../../exchange/outer/codecs/index.ts';
+import { fragmentsIn } from '../../../exchange/outer/fragments/fragments.ts';
+import { mergedCodec } from '../../../exchange/outer/settings.ts';
+import { bytesPerRound } from '../../../exchange/outer/shared-momentum.ts';
+import { bitRate } from '../../../exchange/protocol/link-quality.ts';
+import { describeSlowLink, type SlowLinkSettings } from '../../../exchange/protocol/slow-link.ts';
 import type { ExchangeBytes } from '../../core/platform.ts';
 import type { IslandFeature } from '../../core/session/feature.ts';
 import type { Welcome } from '../../core/state.ts';

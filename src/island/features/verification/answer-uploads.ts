@@ -1,5 +1,5 @@
-import { contentHash } from '../../../protocol/hash.ts';
-import { ANSWER_PART_BYTES } from '../../../protocol/step-checks.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { ANSWER_PART_BYTES } from '../../../exchange/protocol/step-checks.ts';
 import type { AnswerStore } from '../../core/platform.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 

@@ -1,12 +1,12 @@
-import { hex } from '../../../protocol/hash.ts';
-import type { CoordinatorMessage } from '../../../protocol/messages.ts';
+import { hex } from '../../../exchange/protocol/hash.ts';
+import type { CoordinatorMessage } from '../../../exchange/protocol/messages.ts';
 import {
   ANSWER_SIGNATURE_BYTES,
   type Commitment,
   challengeIdOf,
   commitmentText,
   MAX_COMMITMENTS_PER_MESSAGE,
-} from '../../../protocol/step-checks.ts';
+} from '../../../exchange/protocol/step-checks.ts';
 import type { AnswerStore } from '../../core/platform.ts';
 import { dataLeadOf } from '../../core/rounds.ts';
 import type { SessionContext } from '../../core/session/context.ts';

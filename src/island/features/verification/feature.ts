@@ -1,6 +1,6 @@
-import { isSignedBy } from '../../../protocol/identity.ts';
-import type { CoordinatorMessage } from '../../../protocol/messages.ts';
-import { receiptText } from '../../../protocol/receipts.ts';
+import { isSignedBy } from '../../../exchange/protocol/identity.ts';
+import type { CoordinatorMessage } from '../../../exchange/protocol/messages.ts';
+import { receiptText } from '../../../exchange/protocol/receipts.ts';
 import type { IslandPlatform } from '../../core/platform.ts';
 
 import type { IslandFeature } from '../../core/session/feature.ts';

@@ -1,8 +1,13 @@
+import type { Fragment } from '../../../exchange/outer/fragments/fragments.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import {
+  encodeSample,
+  gradientIndicesOf,
+  packGradients,
+  weightIndicesOf,
+} from '../../../exchange/protocol/step-checks.ts';
 import type { Recording, StepRecord } from '../../../ml/training/step-record.ts';
 import type { HostBuffers } from '../../../ml/training/training-engine.ts';
-import type { Fragment } from '../../../outer/fragments/fragments.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { encodeSample, gradientIndicesOf, packGradients, weightIndicesOf } from '../../../protocol/step-checks.ts';
 import { floatBytes, PIECE_ELEMENTS } from '../../../util/floats.ts';
 import type { RetainedStep } from '../../core/trainer-interface.ts';
 

@@ -1,5 +1,5 @@
-import { contentHash } from '../../../protocol/hash.ts';
-import { type CommittedUpdate, encodeSample, weightIndicesOf } from '../../../protocol/step-checks.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { type CommittedUpdate, encodeSample, weightIndicesOf } from '../../../exchange/protocol/step-checks.ts';
 import { type Floats, floatBytes, loadFloats } from '../../../util/floats.ts';
 
 interface CodecState {

@@ -11,12 +11,11 @@ import {
   targetsOfDocuments,
 } from '../../../data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
-import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
-import { type DataAccess, dataArePrivate } from '../../../data-loading/data-access.ts';
-import { ownFiles, trustedFiles, validationFiles } from '../../../data-loading/data-files.ts';
-import { isStreamed } from '../../../data-loading/hub-dataset-files.ts';
-import { checkDpSgdSplit, isPacked } from '../../../data-loading/job-data.ts';
-import type { Preparation } from '../../../data-loading/preparation.ts';
+import { type DataAccess, dataArePrivate } from '../../../data/loading/data-access.ts';
+import { ownFiles, trustedFiles, validationFiles } from '../../../data/loading/data-files.ts';
+import { isStreamed } from '../../../data/loading/hub-dataset-files.ts';
+import { checkDpSgdSplit, isPacked } from '../../../data/loading/job-data.ts';
+import type { Preparation } from '../../../data/loading/preparation.ts';
 import {
   type ExampleSubset,
   openOwnExamples,
@@ -25,11 +24,12 @@ import {
   openRunText,
   type Shard,
   type TextOptions,
-} from '../../../data-loading/run-data.ts';
-import { fetchWebFiles } from '../../../data-loading/web-files.ts';
-import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
-import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
+} from '../../../data/loading/run-data.ts';
+import { fetchWebFiles } from '../../../data/loading/web-files.ts';
+import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
+import type { DataOffer, WebFile } from '../../../exchange/protocol/delivery.ts';
+import { holdsOutOwn } from '../../../exchange/protocol/run-file/job.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
 import type { DataPlatform } from '../../data/data-port.ts';

@@ -1,11 +1,11 @@
+import { shapeOf, unpack } from '../../../exchange/outer/fragments/fragments.ts';
+import { weightInMerge } from '../../../exchange/outer/merge.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { newIdentity } from '../../../exchange/protocol/identity.ts';
+import type { IslandMessage } from '../../../exchange/protocol/messages.ts';
+import type { Site } from '../../../exchange/protocol/secure-sum.ts';
 import type { EngineChoice } from '../../../ml/pytorch/engine-choice.ts';
 import { inMemory, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
-import { shapeOf, unpack } from '../../../outer/fragments/fragments.ts';
-import { weightInMerge } from '../../../outer/merge.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { newIdentity } from '../../../protocol/identity.ts';
-import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { Site } from '../../../protocol/secure-sum.ts';
 import { FragmentExchange } from '../../core/fragment-exchange.ts';
 import { type Masked, SecAggClient } from '../../features/secagg/client.ts';
 import { LocalTrainer } from '../../trainer/local-trainer.ts';

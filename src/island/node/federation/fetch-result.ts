@@ -4,8 +4,8 @@ import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
-import type { Identity } from '../../../protocol/identity.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
+import type { Identity } from '../../../exchange/protocol/identity.ts';
 import {
   EARLIER_MODEL,
   inEarlierModel,
@@ -13,7 +13,7 @@ import {
   resultAuthorization,
   resultListSchema,
   resultPath,
-} from '../../../protocol/result.ts';
+} from '../../../exchange/protocol/result.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import { renamePath } from '../../../util/platform/files.ts';

@@ -1,4 +1,4 @@
-import type { LedgerAccess } from '../../../data-loading/data-access.ts';
+import type { LedgerAccess } from '../../../data/loading/data-access.ts';
 import { stateFolder } from '../../../util/state-folder.ts';
 import { identifyData } from '../ledger/identify-data.ts';
 import { ledgerFolders } from '../ledger/ledger-store.ts';

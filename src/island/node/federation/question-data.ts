@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { labelIndexer, labelText, MISSING } from '../../../data/tables/labels.ts';
 import { openTable, type TablePart } from '../../../data/tables/table-parts.ts';
-import { parseNumbers } from '../../../formats/numbers.ts';
-import { MAX_ANALYTICS_ROWS } from '../../../privacy/federated-analytics/measures.ts';
-import { tally, type Values } from '../../../privacy/federated-analytics/tally.ts';
-import { isNumericColumn, type Question } from '../../../protocol/run-file/question.ts';
+import { MAX_ANALYTICS_ROWS } from '../../../exchange/privacy/federated-analytics/measures.ts';
+import { tally, type Values } from '../../../exchange/privacy/federated-analytics/tally.ts';
+import { isNumericColumn, type Question } from '../../../exchange/protocol/run-file/question.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { parseNumbers } from '../../../util/formats/numbers.ts';
 
 /** A site's local statistics for a federated analytics query, before noise and masking. */
 export interface OwnNumbers {

@@ -1,9 +1,9 @@
 import { chacha20 } from '@noble/ciphers/chacha.js';
-import { dataArePrivate } from '../../../data-loading/data-access.ts';
+import { dataArePrivate } from '../../../data/loading/data-access.ts';
+import { withNoise } from '../../../exchange/privacy/federated-analytics/tally.ts';
+import { toPairs } from '../../../exchange/privacy/secure-sum/whole-numbers.ts';
+import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import type { Evaluation, StepResult } from '../../../ml/training/trainer.ts';
-import { withNoise } from '../../../privacy/federated-analytics/tally.ts';
-import { toPairs } from '../../../privacy/secure-sum/whole-numbers.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';
 import { PrivacyLedger } from '../ledger/privacy-ledger.ts';

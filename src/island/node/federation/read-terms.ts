@@ -1,11 +1,11 @@
+import { type Fragment, fragmentsIn } from '../../../exchange/outer/fragments/fragments.ts';
+import { decodeFloats } from '../../../exchange/protocol/frame.ts';
+import { contentHash } from '../../../exchange/protocol/hash.ts';
+import { refusalSubcode } from '../../../exchange/protocol/released-sentences.ts';
+import { hasBaseFile } from '../../../exchange/protocol/run-file/requirements.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { LEFT_AFTER_REVIEW } from '../../../exchange/protocol/status.ts';
 import { requireMemory } from '../../../ml/engine/machine-memory.ts';
-import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
-import { decodeFloats } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import { refusalSubcode } from '../../../protocol/released-sentences.ts';
-import { hasBaseFile } from '../../../protocol/run-file/requirements.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { LEFT_AFTER_REVIEW } from '../../../protocol/status.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Terms } from '../../core/contract.ts';
 import { type HelloFields, helloOf, readWelcome } from '../../core/handshake.ts';

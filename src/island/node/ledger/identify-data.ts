@@ -4,7 +4,7 @@ import { createReadStream, existsSync, globSync, readdirSync, readFileSync, real
 import path from 'node:path';
 import { crc32 } from 'node:zlib';
 import { openTable, type TablePart } from '../../../data/tables/table-parts.ts';
-import { type DataSet, encodeHashes, SKETCH_SIZE } from '../../../privacy/ledger/data-sets.ts';
+import { type DataSet, encodeHashes, SKETCH_SIZE } from '../../../exchange/privacy/ledger/data-sets.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 
 const TABLE = /\.(csv|tsv|xlsx|parquet|json|jsonl|ndjson)$/i;

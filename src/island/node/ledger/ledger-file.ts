@@ -6,7 +6,7 @@ import { createHash, type Hash } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, readSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { entrySchema, type LedgerEntry } from '../../../privacy/ledger/entries.ts';
+import { entrySchema, type LedgerEntry } from '../../../exchange/privacy/ledger/entries.ts';
 import { tryParseJson } from '../../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { isLocked, lockFile } from '../../../util/file-lock.ts';

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { accessSync, constants, existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
-import { type DataSet, isSameData } from '../../../privacy/ledger/data-sets.ts';
-import type { Cap, CapEntry, LedgerEntry, Release } from '../../../privacy/ledger/entries.ts';
+import { type DataSet, isSameData } from '../../../exchange/privacy/ledger/data-sets.ts';
+import type { Cap, CapEntry, LedgerEntry, Release } from '../../../exchange/privacy/ledger/entries.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import { stateFolder } from '../../../util/state-folder.ts';

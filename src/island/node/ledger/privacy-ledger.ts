@@ -1,16 +1,16 @@
 /** A site's privacy budget: every release is checked against the run's budget and the site's caps, and recorded. */
 import { createHash, randomBytes } from 'node:crypto';
-import type { LedgerAccess } from '../../../data-loading/data-access.ts';
-import { maxRoundsPerIsland } from '../../../outer/sampling.ts';
-import { roundsIn } from '../../../outer/settings.ts';
-import { epsilonOf } from '../../../privacy/differential/accountant.ts';
-import { nearlyExactEpsilon } from '../../../privacy/differential/loss-distribution.ts';
-import { planNoise } from '../../../privacy/differential/noise-plan.ts';
-import { chanceOf } from '../../../privacy/differential/poisson-sample.ts';
-import type { NoisySteps } from '../../../privacy/differential/sampled-gaussian.ts';
-import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
-import { type Cap, DEFAULT_DELTA, type Release } from '../../../privacy/ledger/entries.ts';
-import type { RoundBudget, StepLedger } from '../../../privacy/ledger/site-ledger.ts';
+import type { LedgerAccess } from '../../../data/loading/data-access.ts';
+import { maxRoundsPerIsland } from '../../../exchange/outer/sampling.ts';
+import { roundsIn } from '../../../exchange/outer/settings.ts';
+import { epsilonOf } from '../../../exchange/privacy/differential/accountant.ts';
+import { nearlyExactEpsilon } from '../../../exchange/privacy/differential/loss-distribution.ts';
+import { planNoise } from '../../../exchange/privacy/differential/noise-plan.ts';
+import { chanceOf } from '../../../exchange/privacy/differential/poisson-sample.ts';
+import type { NoisySteps } from '../../../exchange/privacy/differential/sampled-gaussian.ts';
+import { measuresOf, noiseOf } from '../../../exchange/privacy/federated-analytics/measures.ts';
+import { type Cap, DEFAULT_DELTA, type Release } from '../../../exchange/privacy/ledger/entries.ts';
+import type { RoundBudget, StepLedger } from '../../../exchange/privacy/ledger/site-ledger.ts';
 import {
   epsilonText,
   groupSteps,
@@ -20,10 +20,10 @@ import {
   rowCostOf,
   rowEpsilon,
   siteEpsilon,
-} from '../../../privacy/ledger/totals.ts';
-import type { Question } from '../../../protocol/run-file/question.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
+} from '../../../exchange/privacy/ledger/totals.ts';
+import type { Question } from '../../../exchange/protocol/run-file/question.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SitePrivacy } from '../../core/platform.ts';
 import { LedgerStore, type NewEntry } from '../ledger/ledger-store.ts';

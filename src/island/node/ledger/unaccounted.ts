@@ -1,6 +1,6 @@
-import { countFragments } from '../../../outer/shared-momentum.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
+import { countFragments } from '../../../exchange/outer/shared-momentum.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**

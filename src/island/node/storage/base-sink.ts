@@ -11,8 +11,8 @@ import {
   writeSync,
 } from 'node:fs';
 import { promisify } from 'node:util';
-import type { Sink } from '../../../protocol/frame.ts';
-import { PIECE_BYTES } from '../../../protocol/hash.ts';
+import type { Sink } from '../../../exchange/protocol/frame.ts';
+import { PIECE_BYTES } from '../../../exchange/protocol/hash.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 
 export interface BaseFileOptions {

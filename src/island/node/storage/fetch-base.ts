@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { BaseOffer, HubSource } from '../../../exchange/protocol/base-offer.ts';
 import type { BaseQuantization } from '../../../ml/pytorch/engine-choice.ts';
-import type { BaseOffer, HubSource } from '../../../protocol/base-offer.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
 import { MAX_BASE_BYTES } from '../../transport/download-limits.ts';

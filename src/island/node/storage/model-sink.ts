@@ -1,4 +1,4 @@
-import type { Sink } from '../../../protocol/frame.ts';
+import type { Sink } from '../../../exchange/protocol/frame.ts';
 import { FloatFile, type FloatFolder } from '../../../util/float-files.ts';
 
 /** Deletes a download that was never taken: one that failed, or a partial one that was not resumed. */

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { z } from 'zod';
+import { PIECE_BYTES } from '../../../exchange/protocol/hash.ts';
 import type { BaseQuantization } from '../../../ml/pytorch/engine-choice.ts';
-import { PIECE_BYTES } from '../../../protocol/hash.ts';
 import { orUndefined } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { writeFileAtomic } from '../../../util/files.ts';

@@ -1,6 +1,6 @@
 import { appendFileSync, closeSync, openSync, readSync, statSync } from 'node:fs';
 import path from 'node:path';
-import type { Receipt } from '../../../protocol/receipts.ts';
+import type { Receipt } from '../../../exchange/protocol/receipts.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import { renamePath } from '../../../util/platform/files.ts';

@@ -1,6 +1,6 @@
+import { isLoopback } from '../../../exchange/net/address.ts';
+import { fragmentsIn } from '../../../exchange/outer/fragments/fragments.ts';
 import { spareMemoryBytes } from '../../../ml/engine/machine-memory.ts';
-import { isLoopback } from '../../../net/address.ts';
-import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { spillBytes } from '../../../util/float-files.ts';
 import { exchangeFitsInMemory, minParameterCounts } from '../../core/memory-need.ts';
 import type { Welcome } from '../../core/state.ts';

@@ -5,8 +5,9 @@
  * - `suspendable-engine.ts`: ends an engine, and restores its state in a new one
  * - `stored-engine.ts`, `suspendable-buffers.ts`: the state and the host buffers in between
  */
+
+import { type ExplainedStatus, explainedStatus, type Reason } from '../../../exchange/protocol/status.ts';
 import { StepInterrupted } from '../../../ml/training/step-interrupted.ts';
-import { type ExplainedStatus, explainedStatus, type Reason } from '../../../protocol/status.ts';
 import { type ErrorCode, HelioError } from '../../../util/errors.ts';
 import type { OwnerRules } from '../../core/platform.ts';
 import type { YieldFlag } from './engine-holder.ts';

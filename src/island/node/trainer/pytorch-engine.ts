@@ -1,10 +1,10 @@
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
+import { type DataSizes, modelOf, trainingOf } from '../../../ml/layout/layout.ts';
 import type { PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import { PyTorchTrainer, type PyTorchTrainerOptions } from '../../../ml/pytorch/pytorch-trainer.ts';
 import { PyTorchDecoder } from '../../../ml/rl/pytorch-decoder.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
-import { type DataSizes, modelOf, trainingOf } from '../../../model-layout/layout.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { minParameterCounts } from '../../core/memory-need.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';

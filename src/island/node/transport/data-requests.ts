@@ -1,7 +1,7 @@
 import type { ClientRequest, Agent as HttpAgent, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { Readable } from 'node:stream';
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
 import { responseOf } from '../../../util/http/fetch.ts';
 import { createAgent, openRequest } from '../../../util/http/transport.ts';
 import type { Route } from '../../transport/route-search.ts';

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { networkRemedy, PRIVATE_CA_REMEDY, UNKNOWN_AUTHORITY } from '../../../net/http-client.ts';
+import { networkRemedy, PRIVATE_CA_REMEDY, UNKNOWN_AUTHORITY } from '../../../exchange/net/http-client.ts';
 import { foreignCode } from '../../../util/foreign-errors.ts';
 import type { Route, RouteError } from '../../transport/route-search.ts';
 

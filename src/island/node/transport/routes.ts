@@ -1,5 +1,5 @@
-import type { InvitationLink } from '../../../protocol/invitation.ts';
-import { islandPath } from '../../../protocol/messages.ts';
+import type { InvitationLink } from '../../../exchange/protocol/invitation.ts';
+import { islandPath } from '../../../exchange/protocol/messages.ts';
 import type { Route } from '../../transport/route-search.ts';
 
 /** Every coordinator address on every uplink, in uplink order. A relay's addresses come before the host's. */

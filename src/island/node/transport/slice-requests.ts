@@ -1,7 +1,7 @@
 import type { Agent, ClientRequest, IncomingMessage } from 'node:http';
-import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
-import type { SendScheduler } from '../../../protocol/channel.ts';
-import { PIECE_BYTES } from '../../../protocol/hash.ts';
+import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.ts';
+import type { SendScheduler } from '../../../exchange/protocol/channel.ts';
+import { PIECE_BYTES } from '../../../exchange/protocol/hash.ts';
 import { createAgent, openRequest } from '../../../util/http/transport.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { SliceRefused, type SliceRequests } from '../../transport/slice-transfers.ts';

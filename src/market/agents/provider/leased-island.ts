@@ -2,11 +2,11 @@ import { closeSync, existsSync, openSync, readFileSync, readSync, statSync, writ
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import { z } from 'zod';
-import { loadOrCreateIdentity } from '../../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../../coordinator/config/identity-file.ts';
+import { RECEIPTS_FILE } from '../../../coordinator/report/receipts-file.ts';
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
-import { SIGNATURE_PATTERN } from '../../../protocol/identity.ts';
-import { receiptSchema } from '../../../protocol/receipts.ts';
-import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
+import { SIGNATURE_PATTERN } from '../../../exchange/protocol/identity.ts';
+import { receiptSchema } from '../../../exchange/protocol/receipts.ts';
 import { orUndefined, tryParseJson } from '../../../util/attempt.ts';
 import type { ErrorJson } from '../../../util/errors.ts';
 import { islandText } from '../../core/model/commands.ts';

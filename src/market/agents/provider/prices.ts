@@ -1,9 +1,9 @@
 import { execFile } from 'node:child_process';
 import path from 'node:path';
-import { readSource } from '../../../config/source-file.ts';
-import { parseYaml } from '../../../formats/yaml-document.ts';
+import { readSource } from '../../../coordinator/config/source-file.ts';
 import { aliasesOf } from '../../../util/aliases.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { parseYaml } from '../../../util/formats/yaml-document.ts';
 import { scriptCommand } from '../../../util/platform/shell.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import { MICRO, parseCredits } from '../../core/ledger/money.ts';

@@ -1,8 +1,8 @@
 import { copyFileSync, existsSync, globSync, readdirSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { RECEIPTS_FILE } from '../../../coordinator/report/receipts-file.ts';
 import { BaseCache, baseCacheFolder } from '../../../island/node/storage/base-cache.ts';
-import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
 import { orUndefined } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';

@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../../protocol/status.ts';
+import type { ExplainedStatus } from '../../../exchange/protocol/status.ts';
 import { backoffS } from '../../../util/backoff.ts';
 import { type HealthState, type LeaseHealth, SUSPENDED } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';

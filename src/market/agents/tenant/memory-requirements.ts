@@ -1,12 +1,6 @@
 /** The memory that a run's order asks of an offer. */
 
-import { minParameterCounts } from '../../../island/core/memory-need.ts';
-import { memoryWorkloadOf } from '../../../island/core/model-cost.ts';
-import { checkpointDiskBytes } from '../../../island/trainer/disk-need.ts';
-import { type LanguageConfig, parametersOf } from '../../../ml/models/model.ts';
-import { countParameters } from '../../../ml/tensor/parameters.ts';
-import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../model-layout/layout.ts';
-import { baseBytes, cpuBytes, type Workload } from '../../../plan/engine-memory.ts';
+import { baseBytes, cpuBytes, type Workload } from '../../../api/plan/engine-memory.ts';
 import {
   canShard,
   holdingBytes,
@@ -14,11 +8,17 @@ import {
   minDeviceBytes,
   offloadHostBytes,
   planOn,
-} from '../../../plan/gpu-plan.ts';
-import { MAX_DEVICES_PER_MACHINE } from '../../../plan/model-size.ts';
-import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { trainsBuiltinModel } from '../../../protocol/run-file/run-kind.ts';
+} from '../../../api/plan/gpu-plan.ts';
+import { MAX_DEVICES_PER_MACHINE } from '../../../api/plan/model-size.ts';
+import { pyTorchReason } from '../../../exchange/protocol/run-file/requirements.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../../exchange/protocol/run-file/run-kind.ts';
+import { minParameterCounts } from '../../../island/core/memory-need.ts';
+import { memoryWorkloadOf } from '../../../island/core/model-cost.ts';
+import { checkpointDiskBytes } from '../../../island/trainer/disk-need.ts';
+import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../ml/layout/layout.ts';
+import { type LanguageConfig, parametersOf } from '../../../ml/models/model.ts';
+import { countParameters } from '../../../ml/tensor/parameters.ts';
 import type { GpuPlan } from '../../core/model/gpu-plans.ts';
 import { ANY_ACCELERATOR, type OrderRequirements } from '../../core/model/terms.ts';
 

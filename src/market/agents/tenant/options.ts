@@ -1,5 +1,5 @@
 import type { ListedReceipt } from '../../../coordinator/store/receipts.ts';
-import type { Preference } from '../../../protocol/run-file/market.ts';
+import type { Preference } from '../../../exchange/protocol/run-file/market.ts';
 import type { HelioError } from '../../../util/errors.ts';
 import type { LeaseEnergy, OrderRequirements, RunOfLease } from '../../core/model/terms.ts';
 import type { WorkVerification } from '../../core/model/verification.ts';

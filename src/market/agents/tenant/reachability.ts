@@ -1,5 +1,5 @@
 import { lookup } from 'node:dns/promises';
-import { isPrivateAddress } from '../../../net/address.ts';
+import { isPrivateAddress } from '../../../exchange/net/address.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { MarketClient } from '../market-client.ts';
 

@@ -1,6 +1,6 @@
-import type { Preference } from '../../../protocol/run-file/market.ts';
-import { requiredCapabilities } from '../../../protocol/run-file/requirements.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
+import type { Preference } from '../../../exchange/protocol/run-file/market.ts';
+import { requiredCapabilities } from '../../../exchange/protocol/run-file/requirements.ts';
+import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { nextTime } from '../../../util/time-of-day.ts';
 import { parseCredits } from '../../core/ledger/money.ts';

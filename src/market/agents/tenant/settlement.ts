@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type ListedReceipt, MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
-import type { Receipt } from '../../../protocol/receipts.ts';
+import type { Receipt } from '../../../exchange/protocol/receipts.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
 import type { CommandOf } from '../../core/model/commands.ts';

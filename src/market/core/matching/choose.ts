@@ -1,4 +1,4 @@
-import type { Preference } from '../../../protocol/run-file/market.ts';
+import type { Preference } from '../../../exchange/protocol/run-file/market.ts';
 import type { Hours } from '../model/terms.ts';
 import { MIN_LEASE_S } from './bidding.ts';
 import { coverage } from './capacity.ts';

@@ -1,4 +1,4 @@
-import type { Preference } from '../../../protocol/run-file/market.ts';
+import type { Preference } from '../../../exchange/protocol/run-file/market.ts';
 import type { Market } from '../model/state.ts';
 import { type Hours, type OrderRequirements, overlap } from '../model/terms.ts';
 import { hoursOver } from '../model/transitions.ts';

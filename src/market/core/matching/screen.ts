@@ -1,4 +1,4 @@
-import { ALL_APPROVED } from '../../../protocol/run-file/market.ts';
+import { ALL_APPROVED } from '../../../exchange/protocol/run-file/market.ts';
 import { formatCredits } from '../ledger/money.ts';
 import { chosenPlan, fitsGpus, type GpuPlan, plansFor, STREAMING_NOTE, streamsBase } from '../model/gpu-plans.ts';
 import type { Market, Offer } from '../model/state.ts';

@@ -1,4 +1,4 @@
-import { ALL_APPROVED } from '../../../protocol/run-file/market.ts';
+import { ALL_APPROVED } from '../../../exchange/protocol/run-file/market.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { ENROLLMENT, type MachineState, machineIdOf, type ProviderMode } from '../model/machines.ts';
 import type { Market } from '../model/state.ts';

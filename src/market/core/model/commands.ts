@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { KEY_PATTERN } from '../../../protocol/identity.ts';
-import { receiptSchema } from '../../../protocol/receipts.ts';
+import { KEY_PATTERN } from '../../../exchange/protocol/identity.ts';
+import { receiptSchema } from '../../../exchange/protocol/receipts.ts';
 import { HEALTH_STATES, leaseFaultSchema } from './health.ts';
 import {
   bidSchema,

@@ -1,4 +1,4 @@
-import { claimedInvitation, readLink } from '../../../protocol/invitation.ts';
+import { claimedInvitation, readLink } from '../../../exchange/protocol/invitation.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /** The invitation ID in a link, or undefined if the link is malformed: the API accepts any text as a lease's link. */

@@ -1,4 +1,4 @@
-import type { Receipt } from '../../../protocol/receipts.ts';
+import type { Receipt } from '../../../exchange/protocol/receipts.ts';
 import { type ChainHead, NO_RECORDS } from '../ledger/journal.ts';
 import { type Account, type Ledger, newLedger, type Transfer } from '../ledger/ledger.ts';
 import { type RowChange, Table } from '../ledger/table.ts';

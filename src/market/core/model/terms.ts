@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { KEY_PATTERN } from '../../../protocol/identity.ts';
+import { KEY_PATTERN } from '../../../exchange/protocol/identity.ts';
 import { gpuHostSchema, gpuPlansSchema } from './gpu-plans.ts';
 import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.ts';
 

@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../../protocol/status.ts';
+import type { ExplainedStatus } from '../../../exchange/protocol/status.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**

@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../../../src/coordinator/config/run-file.ts';
 import { allIslands, islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import { has } from '../../../../src/coordinator/core/persistent-map.ts';
+import { encodeNumbers } from '../../../../src/exchange/outer/codecs/numbers.ts';
+import type { NumberCodecName } from '../../../../src/exchange/protocol/codec-names.ts';
+import { contentHash } from '../../../../src/exchange/protocol/hash.ts';
 import type { ButterflyExchange } from '../../../../src/island/features/butterfly/butterfly-exchange.ts';
 import type { DirectExchange } from '../../../../src/island/features/butterfly/direct-link.ts';
-import { encodeNumbers } from '../../../../src/outer/codecs/numbers.ts';
-import type { NumberCodecName } from '../../../../src/protocol/codec-names.ts';
-import { contentHash } from '../../../../src/protocol/hash.ts';
 import { passingChecks } from '../../../shared/step-checks.ts';
 import { FlyingIsland } from '../../flying-island.ts';
 import { type Hosted, hosted } from '../../hosted.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { Reduction, type ReductionPart, Stragglers } from '../../../../src/coordinator/features/butterfly/reduction.ts';
-import { chunkBounds } from '../../../../src/outer/chunks.ts';
+import { chunkBounds } from '../../../../src/exchange/outer/chunks.ts';
 
 const ELEMENTS = 4 * 256;
 

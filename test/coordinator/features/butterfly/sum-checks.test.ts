@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Reduction } from '../../../../src/coordinator/features/butterfly/reduction.ts';
 import { type ChunkSumReport, SumChecks } from '../../../../src/coordinator/features/butterfly/sum-checks.ts';
-import type { Offer } from '../../../../src/protocol/butterfly.ts';
+import type { Offer } from '../../../../src/exchange/protocol/butterfly.ts';
 
 const ISLANDS = ['a', 'b', 'c', 'd'];
 const content = { kind: 'reduced' as const, fragment: 0, version: 0, chunk: 0, missing: [] };

@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../../../src/coordinator/config/run-file.ts';
 import type { Event, RunRecord } from '../../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { EnergyPlanner } from '../../../../src/coordinator/features/energy/server-planner.ts';
+import { mayLimitIslands } from '../../../../src/coordinator/run/prepare/coordinator-settings.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
+import type { GridPlan, IslandForecast } from '../../../../src/exchange/protocol/forecast.ts';
 import { upgradeSnapshot } from '../../../../src/migrations/run-state.ts';
-import type { GridPlan, IslandForecast } from '../../../../src/protocol/forecast.ts';
-import { mayLimitIslands } from '../../../../src/run/prepare/coordinator-settings.ts';
 import { settingsFor } from '../../world.ts';
 
 const START_S = 1_790_000_000 - (1_790_000_000 % 3600);

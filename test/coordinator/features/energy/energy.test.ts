@@ -7,9 +7,9 @@ import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts'
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
 import { drawnWh, NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
+import type { EnergyTotals } from '../../../../src/exchange/protocol/energy.ts';
+import { newIdentity } from '../../../../src/exchange/protocol/identity.ts';
 import { upgradeSnapshot } from '../../../../src/migrations/run-state.ts';
-import type { EnergyTotals } from '../../../../src/protocol/energy.ts';
-import { newIdentity } from '../../../../src/protocol/identity.ts';
 import { ADMIN, type Hosted, hosted, Puppet } from '../../hosted.ts';
 import { settingsFor } from '../../world.ts';
 

@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { islandShare, type RunUsage, runEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
 import { NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
-import type { EnergyTotals } from '../../../../src/protocol/energy.ts';
-import { NO_PROGRESS, type Progress } from '../../../../src/protocol/messages.ts';
+import type { EnergyTotals } from '../../../../src/exchange/protocol/energy.ts';
+import { NO_PROGRESS, type Progress } from '../../../../src/exchange/protocol/messages.ts';
 
 const FACTORS = { wattsPerCore: 10, intensityGPerKWh: 500 };
 type Worker = RunUsage['islands'] extends Iterable<infer W> ? W : never;

@@ -6,9 +6,9 @@ import { islandOf, trainingNames } from '../../../../src/coordinator/core/member
 import { fragmentCursorOf } from '../../../../src/coordinator/core/schedule/schedule.ts';
 import { type RunSettings, runStepOf } from '../../../../src/coordinator/core/state.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
-import { NO_PROGRESS } from '../../../../src/protocol/messages.ts';
-import { batchAt } from '../../../../src/protocol/ranges.ts';
-import { explainedStatus } from '../../../../src/protocol/status.ts';
+import { NO_PROGRESS } from '../../../../src/exchange/protocol/messages.ts';
+import { batchAt } from '../../../../src/exchange/protocol/ranges.ts';
+import { explainedStatus } from '../../../../src/exchange/protocol/status.ts';
 import { settingsFor } from '../../world.ts';
 
 /** A run of one island's steps, in rounds of 10, whose islands the test plays. */

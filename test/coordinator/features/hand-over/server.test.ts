@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { expect, it, onTestFinished } from 'vitest';
 import { backupIntervalMs } from '../../../../src/coordinator/features/hand-over/server-uploads.ts';
-import { STATE_PART_BYTES } from '../../../../src/protocol/hand-over.ts';
+import { STATE_PART_BYTES } from '../../../../src/exchange/protocol/hand-over.ts';
 import { type Hosted, hosted, Puppet } from '../../hosted.ts';
 
 /** The state of this many parameters has two parts. */

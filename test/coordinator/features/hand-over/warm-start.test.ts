@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { expect, it, onTestFinished } from 'vitest';
 import { maxWaitMs } from '../../../../src/coordinator/features/hand-over/warm-start.ts';
-import { explainedStatus } from '../../../../src/protocol/status.ts';
+import { explainedStatus } from '../../../../src/exchange/protocol/status.ts';
 import { type Hosted, hosted, Puppet } from '../../hosted.ts';
 
 const STATE = randomBytes(48);

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../../../src/coordinator/config/run-file.ts';
 import { allIslands, islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
+import { planNoise } from '../../../../src/exchange/privacy/differential/noise-plan.ts';
+import { newIdentity } from '../../../../src/exchange/protocol/identity.ts';
 import { SecAggClient } from '../../../../src/island/features/secagg/client.ts';
-import { planNoise } from '../../../../src/privacy/differential/noise-plan.ts';
-import { newIdentity } from '../../../../src/protocol/identity.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
 import { type Chances, settingsFor, World } from '../../world.ts';
 

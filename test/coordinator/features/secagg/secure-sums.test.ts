@@ -1,17 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
+import { parseRunFile, resolveJob } from '../../../../src/coordinator/config/run-file.ts';
 import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
+import { contextOf } from '../../../../src/exchange/privacy/secure-sum/committee.ts';
+import { packMasked } from '../../../../src/exchange/privacy/secure-sum/masked.ts';
+import { contentHash } from '../../../../src/exchange/protocol/hash.ts';
+import { newIdentity } from '../../../../src/exchange/protocol/identity.ts';
+import type { CoordinatorMessage } from '../../../../src/exchange/protocol/messages.ts';
 import { maskContext, SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { openWebSocket } from '../../../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../../../src/island/transport/reconnecting-connection.ts';
-import { contextOf } from '../../../../src/privacy/secure-sum/committee.ts';
-import { packMasked } from '../../../../src/privacy/secure-sum/masked.ts';
-import { contentHash } from '../../../../src/protocol/hash.ts';
-import { newIdentity } from '../../../../src/protocol/identity.ts';
-import type { CoordinatorMessage } from '../../../../src/protocol/messages.ts';
 import { fakeHost, fakeTrainer, realExchange } from '../../../island/fakes.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../../hosted.ts';
 

@@ -8,8 +8,8 @@ import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.
 import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import { classifyDownlinks } from '../../../../src/coordinator/features/slow-links/slow-downlinks.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
-import { BandwidthMeter } from '../../../../src/net/bandwidth-meter.ts';
-import { explainedStatus } from '../../../../src/protocol/status.ts';
+import { BandwidthMeter } from '../../../../src/exchange/net/bandwidth-meter.ts';
+import { explainedStatus } from '../../../../src/exchange/protocol/status.ts';
 import { settingsFor } from '../../world.ts';
 
 const delivery = (island: string, receivingMs: number, mergeMs: number) => ({ island, receivingMs, mergeMs });

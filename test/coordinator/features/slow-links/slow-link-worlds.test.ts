@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { STRATEGIES } from '../../../../src/outer/strategies.ts';
-import { upCodecsOf } from '../../../../src/outer/up-codecs.ts';
+import { STRATEGIES } from '../../../../src/exchange/outer/strategies.ts';
+import { upCodecsOf } from '../../../../src/exchange/outer/up-codecs.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
 import { fragmentsFor, Numbers } from '../../numbers.ts';
 import { SHAPE, settingsFor, World } from '../../world.ts';

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
+import { simulateWorld } from '../../../../src/api/simulate/simulation.ts';
+import type { SimulatedIsland } from '../../../../src/api/simulate/world/description.ts';
 import type { RunRecord } from '../../../../src/coordinator/core/events.ts';
-import { encodeNumbers } from '../../../../src/outer/codecs/numbers.ts';
-import type { OuterSettings } from '../../../../src/outer/settings.ts';
-import { STRATEGIES } from '../../../../src/outer/strategies.ts';
-import type { NumberCodecName } from '../../../../src/protocol/codec-names.ts';
-import { contentHash } from '../../../../src/protocol/hash.ts';
-import { updateText } from '../../../../src/protocol/identity.ts';
-import { type CoordinatorMessage, NO_PROGRESS } from '../../../../src/protocol/messages.ts';
-import { simulateWorld } from '../../../../src/simulate/simulation.ts';
-import type { SimulatedIsland } from '../../../../src/simulate/world/description.ts';
+import { encodeNumbers } from '../../../../src/exchange/outer/codecs/numbers.ts';
+import type { OuterSettings } from '../../../../src/exchange/outer/settings.ts';
+import { STRATEGIES } from '../../../../src/exchange/outer/strategies.ts';
+import type { NumberCodecName } from '../../../../src/exchange/protocol/codec-names.ts';
+import { contentHash } from '../../../../src/exchange/protocol/hash.ts';
+import { updateText } from '../../../../src/exchange/protocol/identity.ts';
+import { type CoordinatorMessage, NO_PROGRESS } from '../../../../src/exchange/protocol/messages.ts';
 import { FIRST_UPDATE, hosted, Puppet, RUN } from '../../hosted.ts';
 
 const SHAPE = { islands: 4, steps: 600, inner: 'muon' } as const;

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { MIDAS_REGIONS, REGION_NAMES, regionAt, regionText } from '../../../../src/energy/grid/regions.ts';
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
 
   /** The source of the grid's emission rates. A new home's follows its location, until the owner chooses one. */
   let { form = $bindable(), isNew }: { form: SiteForm; isNew: boolean } = $props();

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
-  import type { MachineFacts } from '../../../../src/provider-page/types.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
+  import type { MachineFacts } from '../../../../src/energy/provider-page/types.ts';
   import { bytes } from '../../../../src/util/format.ts';
   import { get } from '../../data/api.ts';
   import NumberInput from '../../design/NumberInput.svelte';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
-  import type { MeterKind, MeterTest } from '../../../../src/provider-page/types.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
+  import type { MeterKind, MeterTest } from '../../../../src/energy/provider-page/types.ts';
   import { type Problem, postJson } from '../../data/api.ts';
   import Icon from '../../design/Icon.svelte';
   import { problemOf } from '../home.svelte.ts';

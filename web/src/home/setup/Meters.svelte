@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
-  import type { MeterKind } from '../../../../src/provider-page/types.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
+  import type { MeterKind } from '../../../../src/energy/provider-page/types.ts';
   import { get } from '../../data/api.ts';
   import { problemOf } from '../home.svelte.ts';
   import Refusal from '../Refusal.svelte';

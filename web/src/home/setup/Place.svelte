@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
-  import type { Town } from '../../../../src/provider/setup/towns.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
+  import type { Town } from '../../../../src/energy/provider/setup/towns.ts';
   import { get, queryOf } from '../../data/api.ts';
   import { problemOf } from '../home.svelte.ts';
   import GridSignal from './GridSignal.svelte';

@@ -3,7 +3,7 @@
   import { feature } from 'topojson-client';
   import type { GeometryCollection, Topology } from 'topojson-specification';
   import world from 'world-atlas/land-110m.json';
-  import type { Town } from '../../../../src/provider/setup/towns.ts';
+  import type { Town } from '../../../../src/energy/provider/setup/towns.ts';
   import { get, queryOf } from '../../data/api.ts';
   import { problemOf } from '../home.svelte.ts';
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
+  import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
   import Icon from '../../design/Icon.svelte';
   import NumberInput from '../../design/NumberInput.svelte';
   import NumberField from './NumberField.svelte';

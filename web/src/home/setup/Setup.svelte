@@ -1,7 +1,7 @@
 <script lang="ts">
   import { tick } from 'svelte';
-  import type { SetupResponse, SiteForm } from '../../../../src/provider-page/site-form.ts';
-  import { INTRODUCTION } from '../../../../src/provider/setup/introduction.ts';
+  import type { SetupResponse, SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
+  import { INTRODUCTION } from '../../../../src/energy/provider/setup/introduction.ts';
   import { get, type Problem, send } from '../../data/api.ts';
   import Forecast from '../Forecast.svelte';
   import GridShare from '../GridShare.svelte';

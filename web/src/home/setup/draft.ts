@@ -1,5 +1,5 @@
 /** The first setup's answers, which survive a reload of the tab. Passwords and tokens are not stored. */
-import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
+import type { SiteForm } from '../../../../src/energy/provider-page/site-form.ts';
 
 const KEY = 'heliotrope-home-draft';
 const SECRET = /token|password|secret|key$/i;

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Credential, IssuedToken } from '../../../../src/api-schemas/community.ts';
+  import type { Credential, IssuedToken } from '../../../../src/api/schemas/community.ts';
   import { postJson, remove } from '../../data/api.ts';
   import { Resource } from '../../data/resource.svelte.ts';
   import Command from '../../design/Command.svelte';

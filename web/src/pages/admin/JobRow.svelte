@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { HostedJob } from '../../../../src/api-schemas/community.ts';
-  import { jobProgressOf } from '../../../../src/api-schemas/progress.ts';
+  import type { HostedJob } from '../../../../src/api/schemas/community.ts';
+  import { jobProgressOf } from '../../../../src/api/schemas/progress.ts';
   import { integer } from '../../../../src/util/format.ts';
   import { remove, send } from '../../data/api.ts';
   import { dateOf, upcomingTime } from '../../data/text.ts';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { PROVIDERS_TEXT } from '../../../../src/api-schemas/machine-text.ts';
-  import type { InvitedMachine, MachineList } from '../../../../src/api-schemas/machines.ts';
+  import { PROVIDERS_TEXT } from '../../../../src/api/schemas/machine-text.ts';
+  import type { InvitedMachine, MachineList } from '../../../../src/api/schemas/machines.ts';
   import { count } from '../../../../src/util/format.ts';
   import { patchJson, postJson, queryOf, remove, send } from '../../data/api.ts';
   import { poll, Resource } from '../../data/resource.svelte.ts';

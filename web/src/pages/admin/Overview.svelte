@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Attention, AttentionItem } from '../../../../src/api-schemas/administration.ts';
+  import type { Attention, AttentionItem } from '../../../../src/api/schemas/administration.ts';
   import { bytes, integer } from '../../../../src/util/format.ts';
   import { poll, Resource } from '../../data/resource.svelte.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';

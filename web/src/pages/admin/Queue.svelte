@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { QueueEntry } from '../../../../src/api-schemas/administration.ts';
+  import type { QueueEntry } from '../../../../src/api/schemas/administration.ts';
   import { poll, Resource } from '../../data/resource.svelte.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';
   import JobRow from './JobRow.svelte';

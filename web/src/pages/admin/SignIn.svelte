@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { MIN_PASSWORD_CHARS } from '../../../../src/api-schemas/people-text.ts';
+  import { MIN_PASSWORD_CHARS } from '../../../../src/api/schemas/people-text.ts';
   import { postJson, remove, send } from '../../data/api.ts';
   import { Resource } from '../../data/resource.svelte.ts';
   import Command from '../../design/Command.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { DiskReport } from '../../../../src/api-schemas/operations.ts';
+  import type { DiskReport } from '../../../../src/api/schemas/operations.ts';
   import { bytes } from '../../../../src/util/format.ts';
   import { Resource } from '../../data/resource.svelte.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';

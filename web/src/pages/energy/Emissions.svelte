@@ -2,7 +2,7 @@
   import { emissionsOf, METHOD_TEXT } from '../../../../src/energy/accounting/emissions.ts';
   import type { RunEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
   import { qualityOfTotal } from '../../../../src/energy/figure.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { emissionsText, gramsCO2e } from '../../charts/curves.ts';
   import QualityBadge from '../../design/QualityBadge.svelte';
 

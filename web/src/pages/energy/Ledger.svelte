@@ -2,7 +2,7 @@
   import { emissionsOf } from '../../../../src/energy/accounting/emissions.ts';
   import type { RunEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
   import { type Quality, qualityOfTotal } from '../../../../src/energy/figure.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { gramsCO2e, watthours } from '../../charts/curves.ts';
   import QualityBadge from '../../design/QualityBadge.svelte';
 

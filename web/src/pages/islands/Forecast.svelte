@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { IslandDetail } from '../../../../src/api-schemas/islands.ts';
+  import type { IslandDetail } from '../../../../src/api/schemas/islands.ts';
   import Chart from '../../charts/Chart.svelte';
   import { percent, watthours } from '../../charts/curves.ts';
   import Lines from '../../charts/Lines.svelte';

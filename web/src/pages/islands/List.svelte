@@ -1,7 +1,7 @@
 <script lang="ts">
-  import { contributionOf } from '../../../../src/api-schemas/progress.ts';
+  import { contributionOf } from '../../../../src/api/schemas/progress.ts';
   import { untrack } from 'svelte';
-  import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/api-schemas/islands.ts';
+  import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/api/schemas/islands.ts';
   import { compact, integer, UNITS, watthours } from '../../charts/curves.ts';
   import { router } from '../../data/router.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../../data/api.ts';
@@ -12,7 +12,7 @@
   import Sources from '../../design/Sources.svelte';
   import State from '../../design/State.svelte';
   import ErrorAlert from '../../design/ErrorAlert.svelte';
-  import { stateLabel } from '../../../../src/report/state-text.ts';
+  import { stateLabel } from '../../../../src/coordinator/report/state-text.ts';
 
   /** A virtualized list of islands: only the visible rows are fetched and rendered. */
   const { run, page }: { run: string; page: RunPage } = $props();

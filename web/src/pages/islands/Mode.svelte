@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { IslandDetail } from '../../../../src/api-schemas/islands.ts';
+  import type { IslandDetail } from '../../../../src/api/schemas/islands.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
   import { solarModeNote } from '../../data/text.ts';
   import Choice from '../../design/Choice.svelte';

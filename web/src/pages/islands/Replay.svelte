@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Places, Replay } from '../../../../src/api-schemas/islands.ts';
+  import type { Places, Replay } from '../../../../src/api/schemas/islands.ts';
   import { momentOf } from '../../charts/times.ts';
   import WorldMap from '../../charts/WorldMap.svelte';
   import { runPath } from '../../data/api.ts';

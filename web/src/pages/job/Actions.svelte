@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { jobProgressOf, jobStepsOf, plannedStepRatio, progressText } from '../../../../src/api-schemas/progress.ts';
-  import type { HostedJob } from '../../../../src/api-schemas/community.ts';
+  import { jobProgressOf, jobStepsOf, plannedStepRatio, progressText } from '../../../../src/api/schemas/progress.ts';
+  import type { HostedJob } from '../../../../src/api/schemas/community.ts';
   import { remove, send } from '../../data/api.ts';
   import { router } from '../../data/router.svelte.ts';
   import ConfirmButton from '../../design/ConfirmButton.svelte';

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { shownStep } from '../../data/shown-step.ts';
-  import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
-  import { splitSample } from '../../../../src/api-schemas/sample-text.ts';
+  import type { RunQuality } from '../../../../src/api/schemas/quality.ts';
+  import { splitSample } from '../../../../src/api/schemas/sample-text.ts';
   import { integer, lossFigure, percent } from '../../../../src/util/format.ts';
 
   /** Held-out scores and a sample text, of the initial and the trained model. */

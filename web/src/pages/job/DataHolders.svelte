@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../../../src/api-schemas/machine-text.ts';
-  import type { JobMachines } from '../../../../src/api-schemas/machines.ts';
+  import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../../../src/api/schemas/machine-text.ts';
+  import type { JobMachines } from '../../../../src/api/schemas/machines.ts';
   import { poll, Resource } from '../../data/resource.svelte.ts';
   import { dateOf } from '../../data/text.ts';
   import { jobPath } from './text.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { JobEvent, JobEvents } from '../../../../src/api-schemas/community.ts';
+  import type { JobEvent, JobEvents } from '../../../../src/api/schemas/community.ts';
   import { ApiError, get, queryOf } from '../../data/api.ts';
   import { poll } from '../../data/resource.svelte.ts';
   import { asSentence, dateOf, utcOf } from '../../data/text.ts';

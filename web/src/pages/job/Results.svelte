@@ -1,11 +1,11 @@
 <script lang="ts">
   import { inMergedSteps } from '../../charts/curves.ts';
   import { shownStep } from '../../data/shown-step.ts';
-  import type { HostedJob } from '../../../../src/api-schemas/community.ts';
-  import type { Curve } from '../../../../src/api-schemas/history.ts';
-  import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
-  import type { RlView } from '../../../../src/api-schemas/rl.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { HostedJob } from '../../../../src/api/schemas/community.ts';
+  import type { Curve } from '../../../../src/api/schemas/history.ts';
+  import type { RunQuality } from '../../../../src/api/schemas/quality.ts';
+  import type { RlView } from '../../../../src/api/schemas/rl.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { lossChart, rewardChart } from '../../charts/step-lines.ts';
   import StepChart from '../../charts/StepChart.svelte';
   import { queryOf, runPath } from '../../data/api.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HostedJob } from '../../../../src/api-schemas/community.ts';
+  import type { HostedJob } from '../../../../src/api/schemas/community.ts';
   import { Resource } from '../../data/resource.svelte.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';
   import { jobPath } from './text.ts';

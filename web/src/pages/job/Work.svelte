@@ -1,8 +1,8 @@
 <script lang="ts">
   import { shownStep } from '../../data/shown-step.ts';
-  import { coverageText, epochsFigure, savedText, workText } from '../../../../src/api-schemas/work-text.ts';
-  import type { Work } from '../../../../src/api-schemas/work.ts';
-  import { workByMachine } from '../../../../src/report/machine-work.ts';
+  import { coverageText, epochsFigure, savedText, workText } from '../../../../src/api/schemas/work-text.ts';
+  import type { Work } from '../../../../src/api/schemas/work.ts';
+  import { workByMachine } from '../../../../src/coordinator/report/machine-work.ts';
   import { integer } from '../../../../src/util/format.ts';
   import Scroll from '../../design/Scroll.svelte';
 

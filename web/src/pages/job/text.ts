@@ -1,4 +1,4 @@
-import type { HostedJob } from '../../../../src/api-schemas/community.ts';
+import type { HostedJob } from '../../../../src/api/schemas/community.ts';
 import { duration, roughly } from '../../../../src/util/format.ts';
 import { asSentence, dateOf, upcomingTime } from '../../data/text.ts';
 

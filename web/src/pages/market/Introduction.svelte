@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { CommunityInfo } from '../../../../src/api-schemas/community.ts';
+  import type { CommunityInfo } from '../../../../src/api/schemas/community.ts';
   import type { MarketSummary } from '../../../../src/market/server/schema.ts';
   import { isTenant } from '../../data/session.ts';
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { CommunityInfo } from '../../../../src/api-schemas/community.ts';
+  import type { CommunityInfo } from '../../../../src/api/schemas/community.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { flopPerTokenOf } from '../../../../src/market/core/model/throughput.ts';
   import type { QuoteView } from '../../../../src/market/server/schema.ts';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { PROVIDERS_NOTICES } from '../../../../src/api-schemas/machine-text.ts';
-  import { DATA_NOTICE } from '../../../../src/api-schemas/upload-parts.ts';
+  import { PROVIDERS_NOTICES } from '../../../../src/api/schemas/machine-text.ts';
+  import { DATA_NOTICE } from '../../../../src/api/schemas/upload-parts.ts';
   import type { DataEntry } from '../../../../src/host/new-run/schema.ts';
   import { bytes, count, integer } from '../../../../src/util/format.ts';
   import type { Problem } from '../../data/api.ts';

@@ -2,8 +2,8 @@
   import { postJson } from '../../data/api.ts';
   import { poll } from '../../data/resource.svelte.ts';
   import { untrack } from 'svelte';
-  import type { JobQuote } from '../../../../src/api-schemas/community.ts';
-  import { againstOneMachine, roundedCostRange, verificationText, verificationTitle, waitingText } from '../../../../src/api-schemas/quote-text.ts';
+  import type { JobQuote } from '../../../../src/api/schemas/community.ts';
+  import { againstOneMachine, roundedCostRange, verificationText, verificationTitle, waitingText } from '../../../../src/api/schemas/quote-text.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { count } from '../../../../src/util/format.ts';
   import { emissionsText, gramsCO2e, watthours } from '../../charts/curves.ts';

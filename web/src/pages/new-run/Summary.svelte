@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { quotedVerification, verificationText } from '../../../../src/api-schemas/quote-text.ts';
+  import { quotedVerification, verificationText } from '../../../../src/api/schemas/quote-text.ts';
   import type { EstimateLine } from '../../../../src/host/new-run/schema.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { bytes, compact, count, duration, gramsCO2e, integer, watthours } from '../../../../src/util/format.ts';

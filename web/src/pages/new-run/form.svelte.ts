@@ -1,5 +1,5 @@
-import type { HostedJob, JobQuote, TenantAccount } from '../../../../src/api-schemas/community.ts';
-import type { RunLine } from '../../../../src/api-schemas/runs.ts';
+import type { HostedJob, JobQuote, TenantAccount } from '../../../../src/api/schemas/community.ts';
+import type { RunLine } from '../../../../src/api/schemas/runs.ts';
 import type { Account, DataList, Draft, DraftRequest, Preview } from '../../../../src/host/new-run/schema.ts';
 import type { MarketSummary } from '../../../../src/market/server/schema.ts';
 import type { Problem } from '../../data/api.ts';

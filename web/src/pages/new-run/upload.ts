@@ -1,7 +1,7 @@
 /** Uploads that continue after a lost connection, a restart of the host, or a reload of the page. */
 import { sha256 } from '@noble/hashes/sha2.js';
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js';
-import { type PartResult, sendInParts, type UploadProgress } from '../../../../src/api-schemas/upload-parts.ts';
+import { type PartResult, sendInParts, type UploadProgress } from '../../../../src/api/schemas/upload-parts.ts';
 import { ApiError, queryOf, request } from '../../data/api.ts';
 import { type ChosenFile, problemOf } from './client.ts';
 

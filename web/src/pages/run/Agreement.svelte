@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Curve } from '../../../../src/api-schemas/history.ts';
+  import type { Curve } from '../../../../src/api/schemas/history.ts';
   import Chart from '../../charts/Chart.svelte';
   import { selectXAxis, xAxesOf, pick, rowsWith } from '../../charts/curves.ts';
   import Lines from '../../charts/Lines.svelte';

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { shownStep } from '../../data/shown-step.ts';
   import { lossFigure } from '../../../../src/util/format.ts';
-  import type { Checkpoint } from '../../../../src/api-schemas/history.ts';
+  import type { Checkpoint } from '../../../../src/api/schemas/history.ts';
   import { integer } from '../../charts/curves.ts';
   import { runPath } from '../../data/api.ts';
   import { live } from '../../data/live.svelte.ts';

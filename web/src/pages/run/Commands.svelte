@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { plannedStepRatio, progressIn } from '../../../../src/api-schemas/progress.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { plannedStepRatio, progressIn } from '../../../../src/api/schemas/progress.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { integer } from '../../../../src/util/format.ts';
   import { session } from '../../data/session.ts';
   import { router } from '../../data/router.svelte.ts';

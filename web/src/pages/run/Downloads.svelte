@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { downloadStem } from '../../../../src/api-schemas/download-name.ts';
-  import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
+  import { downloadStem } from '../../../../src/api/schemas/download-name.ts';
+  import type { DownloadFormat } from '../../../../src/api/schemas/inference.ts';
   import { runPath } from '../../data/api.ts';
   import Command from '../../design/Command.svelte';
   import Icon from '../../design/Icon.svelte';

@@ -1,9 +1,9 @@
 <script lang="ts">
-  import { progressFraction, progressIn, progressText } from '../../../../src/api-schemas/progress.ts';
-  import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { progressFraction, progressIn, progressText } from '../../../../src/api/schemas/progress.ts';
+  import type { DownloadFormat } from '../../../../src/api/schemas/inference.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { tenantOfRun } from '../../../../src/host/auth/visitor.ts';
-  import { shownRunState } from '../../../../src/report/state-text.ts';
+  import { shownRunState } from '../../../../src/coordinator/report/state-text.ts';
   import { asSentence, dateOf, upcomingTime, utcOf } from '../../data/text.ts';
   import Fix from '../../design/Fix.svelte';
   import Headline from '../../design/Headline.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { ApiError, type Problem, runPath, postJson } from '../../data/api.ts';
   import Command from '../../design/Command.svelte';
   import Icon from '../../design/Icon.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import Command from '../../design/Command.svelte';
 
   /** Explains that other machines cannot use a link to localhost, and how to restart the host. */

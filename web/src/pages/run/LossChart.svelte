@@ -1,8 +1,8 @@
 <script lang="ts">
   import { lossFigure } from '../../../../src/util/format.ts';
-  import { progressIn, stepScaleOf } from '../../../../src/api-schemas/progress.ts';
-  import type { Curve } from '../../../../src/api-schemas/history.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { progressIn, stepScaleOf } from '../../../../src/api/schemas/progress.ts';
+  import type { Curve } from '../../../../src/api/schemas/history.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
   import { X_AXES, selectXAxis, xAxesOf, canBeAxis, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';

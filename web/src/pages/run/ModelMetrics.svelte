@@ -1,8 +1,8 @@
 <script lang="ts">
-  import { errorText, scoreText, shareText } from '../../../../src/model-metrics/format.ts';
-  import type { ModelMetrics } from '../../../../src/model-metrics/metrics.ts';
-  import { confusionMatrix, errorLines, scopeText } from '../../../../src/model-metrics/text.ts';
-  import { metricWarnings } from '../../../../src/model-metrics/warnings.ts';
+  import { errorText, scoreText, shareText } from '../../../../src/ml/metrics/format.ts';
+  import type { ModelMetrics } from '../../../../src/ml/metrics/metrics.ts';
+  import { confusionMatrix, errorLines, scopeText } from '../../../../src/ml/metrics/text.ts';
+  import { metricWarnings } from '../../../../src/ml/metrics/warnings.ts';
   import { integer } from '../../charts/curves.ts';
   import Figures from '../../design/Figures.svelte';
   import Scroll from '../../design/Scroll.svelte';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { RunQuality } from '../../../../src/api/schemas/quality.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { runPath } from '../../data/api.ts';
   import { polled, type RunPage } from '../../data/run-page.svelte.ts';
   import BeforeAfter from '../job/BeforeAfter.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';
 

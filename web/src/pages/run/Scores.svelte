@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import TaskScores from './TaskScores.svelte';
 
   /** The final model's metrics and task scores, if it has any. */

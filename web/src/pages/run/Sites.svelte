@@ -1,6 +1,6 @@
 <script lang="ts">
   import { lossFigure } from '../../../../src/util/format.ts';
-  import type { Site } from '../../../../src/api-schemas/islands.ts';
+  import type { Site } from '../../../../src/api/schemas/islands.ts';
   import { integer } from '../../charts/curves.ts';
   import Scroll from '../../design/Scroll.svelte';
 

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { shownStep } from '../../data/shown-step.ts';
-  import type { RunQuality } from '../../../../src/api-schemas/quality.ts';
-  import { epochsText } from '../../../../src/api-schemas/source-text.ts';
+  import type { RunQuality } from '../../../../src/api/schemas/quality.ts';
+  import { epochsText } from '../../../../src/api/schemas/source-text.ts';
   import { lossFigure, percent } from '../../../../src/util/format.ts';
   import Chart from '../../charts/Chart.svelte';
   import { compact, integer } from '../../charts/curves.ts';

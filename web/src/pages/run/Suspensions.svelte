@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { stepScaleOf } from '../../../../src/api-schemas/progress.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { stepScaleOf } from '../../../../src/api/schemas/progress.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { integer } from '../../charts/curves.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
   import ErrorAlert from '../../design/ErrorAlert.svelte';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { TaskScore } from '../../../../src/api-schemas/task-scores.ts';
-  import { scoreText, taskSetupText } from '../../../../src/report/task-text.ts';
+  import type { TaskScore } from '../../../../src/api/schemas/task-scores.ts';
+  import { scoreText, taskSetupText } from '../../../../src/coordinator/report/task-text.ts';
   import Scroll from '../../design/Scroll.svelte';
 
   /** Scores on the run file's tasks, of the initial and the trained model. */

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { stepScaleOf } from '../../../../src/api-schemas/progress.ts';
-  import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { stepScaleOf } from '../../../../src/api/schemas/progress.ts';
+  import type { Run } from '../../../../src/api/schemas/runs.ts';
   import { bytes } from '../../charts/curves.ts';
   import { trafficText } from '../../data/text.ts';
 

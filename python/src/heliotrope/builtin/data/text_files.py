@@ -1,4 +1,4 @@
-"""Decodes text files and splits JSON into records, as `src/formats/` does for full islands."""
+"""Decodes text files and splits JSON into records, as `src/util/formats/` does for full islands."""
 
 from __future__ import annotations
 

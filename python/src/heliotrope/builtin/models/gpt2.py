@@ -119,7 +119,7 @@ class _Mlp(nn.Module):
 
 
 def fresh_gpt2(model: Mapping[str, Any], vocabulary: int, context: int) -> Gpt2Config:
-    """Config for training from scratch, with the defaults of `src/model-layout/layout.ts`."""
+    """Config for training from scratch, with the defaults of `src/ml/layout/layout.ts`."""
     width = model.get("width", 128)
     return Gpt2Config(vocabulary, context, width, model.get("layers", 4), model.get("heads", 4), 4 * width)
 

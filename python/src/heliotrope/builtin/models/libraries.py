@@ -33,7 +33,7 @@ def load_library(name: str, purpose: str) -> Any:
 
 def install_command(requirement: str) -> str:
     """The command that adds packages to this Python, in backticks."""
-    # This file marks the managed install (src/accelerator/install/environment.ts).
+    # This file marks the managed install (src/ml/accelerator/install/environment.ts).
     if (Path(sys.prefix).parent / "installed.json").is_file():
         return "`heliotrope pytorch install`"
     return f"`pip install {requirement}`"

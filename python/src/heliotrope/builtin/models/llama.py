@@ -12,7 +12,7 @@ from heliotrope.builtin.models.rope import plain_rope
 
 
 def fresh_llama(model: Mapping[str, Any], vocabulary: int) -> DecoderConfig:
-    """Config for training from scratch, with the defaults of `src/model-layout/layout.ts`."""
+    """Config for training from scratch, with the defaults of `src/ml/layout/layout.ts`."""
     width, heads = model.get("width", 128), model.get("heads", 4)
     return DecoderConfig(
         vocabulary=vocabulary,

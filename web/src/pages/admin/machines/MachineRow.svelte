@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { MachineChange, MachineView } from '../../../../../src/api-schemas/machines.ts';
+  import type { MachineChange, MachineView } from '../../../../../src/api/schemas/machines.ts';
   import { patchJson, remove } from '../../../data/api.ts';
   import { dateOf } from '../../../data/text.ts';
   import ConfirmButton from '../../../design/ConfirmButton.svelte';

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import type { TenantAccount, TenantChange } from '../../../../../src/api-schemas/community.ts';
+  import type { PersonalLink } from '../../../../../src/api/schemas/administration.ts';
+  import type { TenantAccount, TenantChange } from '../../../../../src/api/schemas/community.ts';
   import { abbreviatedList } from '../../../../../src/util/format.ts';
   import { remove } from '../../../data/api.ts';
   import { randomId } from '../../../data/random-id.ts';

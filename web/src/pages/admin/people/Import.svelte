@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { ClassListImport, PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import { ACTION_LABELS, importSummary, MAX_CLASS_LIST_BYTES } from '../../../../../src/api-schemas/people-text.ts';
+  import type { ClassListImport, PersonalLink } from '../../../../../src/api/schemas/administration.ts';
+  import { ACTION_LABELS, importSummary, MAX_CLASS_LIST_BYTES } from '../../../../../src/api/schemas/people-text.ts';
   import { formatCredits } from '../../../../../src/market/core/ledger/money.ts';
   import { bytes } from '../../../../../src/util/format.ts';
   import { ApiError, type Problem } from '../../../data/api.ts';

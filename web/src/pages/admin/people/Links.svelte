@@ -1,7 +1,7 @@
 <script lang="ts">
   import { tick } from 'svelte';
-  import type { PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import { invitationsCsv } from '../../../../../src/api-schemas/people-text.ts';
+  import type { PersonalLink } from '../../../../../src/api/schemas/administration.ts';
+  import { invitationsCsv } from '../../../../../src/api/schemas/people-text.ts';
   import { count } from '../../../../../src/util/format.ts';
   import { save } from '../../../charts/export.ts';
   import { dateOf } from '../../../data/text.ts';

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { SvelteSet } from 'svelte/reactivity';
-  import type { PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import type { Invited, TenantAccount } from '../../../../../src/api-schemas/community.ts';
+  import type { PersonalLink } from '../../../../../src/api/schemas/administration.ts';
+  import type { Invited, TenantAccount } from '../../../../../src/api/schemas/community.ts';
   import { byName, bytes, integer } from '../../../../../src/util/format.ts';
   import { postJson } from '../../../data/api.ts';
   import { Resource } from '../../../data/resource.svelte.ts';

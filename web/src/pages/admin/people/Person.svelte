@@ -1,7 +1,7 @@
 <script lang="ts">
-  import type { CreditEntry, PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import { type JobList, type TenantAccount, UNLIMITED_BYTES } from '../../../../../src/api-schemas/community.ts';
-  import { CREDIT_LABELS } from '../../../../../src/api-schemas/people-text.ts';
+  import type { CreditEntry, PersonalLink } from '../../../../../src/api/schemas/administration.ts';
+  import { type JobList, type TenantAccount, UNLIMITED_BYTES } from '../../../../../src/api/schemas/community.ts';
+  import { CREDIT_LABELS } from '../../../../../src/api/schemas/people-text.ts';
   import { formatCredits } from '../../../../../src/market/core/ledger/money.ts';
   import { bytes } from '../../../../../src/util/format.ts';
   import { patchJson } from '../../../data/api.ts';

@@ -1,4 +1,4 @@
-import type { Quotas, TenantAccount } from '../../../../../src/api-schemas/community.ts';
+import type { Quotas, TenantAccount } from '../../../../../src/api/schemas/community.ts';
 import { request } from '../../../data/api.ts';
 
 /** A change to a whole school takes longer than other requests. */

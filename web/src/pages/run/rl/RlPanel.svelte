@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { RlView } from '../../../../../src/api-schemas/rl.ts';
+  import type { RlView } from '../../../../../src/api/schemas/rl.ts';
   import { compact, gramsCO2e, integer, watthours } from '../../../charts/curves.ts';
   import type { Line } from '../../../charts/Lines.svelte';
   import { runPath } from '../../../data/api.ts';

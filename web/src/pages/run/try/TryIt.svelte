@@ -1,7 +1,7 @@
 <script lang="ts">
   import { shownStep } from '../../../data/shown-step.ts';
   import { untrack } from 'svelte';
-  import type { Inference } from '../../../../../src/api-schemas/inference.ts';
+  import type { Inference } from '../../../../../src/api/schemas/inference.ts';
   import { integer } from '../../../charts/curves.ts';
   import { keepFor } from './kept.ts';
   import TryImage from './TryImage.svelte';

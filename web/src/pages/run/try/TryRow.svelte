@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { InputColumn } from '../../../../../src/api-schemas/inference.ts';
+  import type { InputColumn } from '../../../../../src/api/schemas/inference.ts';
   import { kept } from './kept.ts';
   import Prediction from './Prediction.svelte';
   import { Predicted } from './prediction.svelte.ts';

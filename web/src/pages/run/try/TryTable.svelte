@@ -1,7 +1,7 @@
 <script lang="ts">
   import { shownStep } from '../../../data/shown-step.ts';
-  import type { TablePrediction } from '../../../../../src/api-schemas/inference.ts';
-  import { MAX_TABLE_BYTES } from '../../../../../src/api-schemas/table-limits.ts';
+  import type { TablePrediction } from '../../../../../src/api/schemas/inference.ts';
+  import { MAX_TABLE_BYTES } from '../../../../../src/api/schemas/table-limits.ts';
   import { count, integer } from '../../../../../src/util/format.ts';
   import { save } from '../../../charts/export.ts';
   import { ApiError, queryOf, request, runPath } from '../../../data/api.ts';

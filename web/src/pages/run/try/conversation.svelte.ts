@@ -1,4 +1,4 @@
-import type { ChatMessage, Generation, GenerationEvent } from '../../../../../src/api-schemas/inference.ts';
+import type { ChatMessage, Generation, GenerationEvent } from '../../../../../src/api/schemas/inference.ts';
 import { responseOf } from '../../../../../src/data/answers/reasoning.ts';
 import { ApiError, postLines, runPath } from '../../../data/api.ts';
 

@@ -1,4 +1,4 @@
-import type { Example, Prediction } from '../../../../../src/api-schemas/inference.ts';
+import type { Example, Prediction } from '../../../../../src/api/schemas/inference.ts';
 import { ApiError, postLines, runPath } from '../../../data/api.ts';
 
 /** The prediction for the newest example. A new request cancels the one before. */

@@ -1,72 +1,92 @@
-/** Which folder of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
+/** Which module of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
 
-const BASE = ['util', 'formats', 'protocol', 'model-metrics'];
+const BASE = ['util', 'util/formats', 'exchange/protocol', 'ml/metrics'];
 const LIBRARIES = [
   ...BASE,
-  'data',
-  'ml',
-  'outer',
-  'model-layout',
-  'combinations',
-  'privacy',
-  'energy',
-  'meters',
-  'plan',
+  ...['data', 'ml', 'ml/layout', 'exchange/outer', 'exchange/combinations', 'exchange/privacy'],
+  ...['energy', 'energy/meters', 'api/plan'],
 ];
-const CORE = [...LIBRARIES, 'net', 'data-loading', 'coordinator', 'island'];
-const SUPPORT = [...CORE, 'hub', 'api-schemas', 'accelerator', 'simulate', 'config', 'report', 'market'];
-const RUN_PARTS = [...SUPPORT, 'provider', 'rl', 'engine-choice', 'run-folder', 'listener'];
-const SERVICES = [...RUN_PARTS, 'relay', 'run', 'launch', 'artifacts', 'predict'];
+const CORE = [...LIBRARIES, 'exchange/net', 'data/loading', 'coordinator', 'island'];
+const SETTINGS = ['data/hub', 'api/simulate', 'coordinator/config'];
+const SUPPORT = [...CORE, ...SETTINGS, 'api/schemas', 'ml/accelerator', 'coordinator/report', 'market'];
+const RUN_PARTS = [
+  ...SUPPORT,
+  'energy/provider',
+  'coordinator/rl',
+  'ml/engine-choice',
+  'coordinator/run-folder',
+  'host/listener',
+];
+const RUN = [...RUN_PARTS, 'data/preparation', 'coordinator/run'];
+const SERVICES = [...RUN, 'exchange/relay', 'api/launch', 'ml/artifacts', 'ml/predict'];
 
-/** Each top-level folder, with the others that it may import. docs/design/architecture.md describes them. */
+/**
+ * Each module, with the others that it may import. A module is a folder without the modules inside it.
+ * docs/design/architecture.md describes them.
+ */
 export const ALLOWED_IMPORTS = {
   util: [],
-  formats: ['util'],
-  protocol: ['util'],
-  'model-metrics': ['util', 'protocol'],
-  data: ['util', 'formats'],
-  ml: ['util', 'formats', 'data'],
-  outer: ['util', 'protocol'],
-  'model-layout': ['util', 'protocol', 'ml', 'outer'],
-  combinations: ['util', 'protocol', 'outer'],
-  privacy: ['util', 'protocol'],
+  'util/formats': ['util'],
+  'exchange/protocol': ['util'],
+  'ml/metrics': ['util', 'exchange/protocol'],
+  data: ['util', 'util/formats'],
+  ml: ['util', 'util/formats', 'data'],
+  'exchange/outer': ['util', 'exchange/protocol'],
+  'ml/layout': ['util', 'exchange/protocol', 'ml', 'exchange/outer'],
+  'exchange/combinations': ['util', 'exchange/protocol', 'exchange/outer'],
+  'exchange/privacy': ['util', 'exchange/protocol'],
   energy: BASE,
-  meters: [...BASE, 'energy'],
-  plan: [...BASE, 'outer'],
-  net: BASE,
-  'data-loading': [...BASE, 'data', 'net'],
-  hub: [...BASE, 'data', 'ml', 'combinations', 'data-loading'],
-  coordinator: [...BASE, 'outer', 'combinations', 'privacy', 'energy', 'net'],
-  island: [...LIBRARIES, 'net', 'data-loading'],
-  'api-schemas': [...BASE, 'energy', 'coordinator'],
-  accelerator: CORE,
-  simulate: CORE,
-  config: [...CORE, 'hub', 'simulate'],
-  report: [...CORE, 'hub', 'api-schemas', 'simulate', 'config'],
-  market: [...CORE, 'config', 'report'],
-  provider: SUPPORT,
-  rl: [...CORE, 'api-schemas', 'report'],
-  'engine-choice': SUPPORT,
-  'run-folder': SUPPORT,
-  listener: [...BASE, 'net', 'run-folder'],
-  migrations: [...BASE, 'coordinator', 'run-folder'],
-  relay: [...SUPPORT, 'listener'],
-  run: RUN_PARTS,
-  launch: [...RUN_PARTS, 'run'],
-  artifacts: [...RUN_PARTS, 'run'],
-  predict: [...RUN_PARTS, 'run'],
-  client: [...SUPPORT, 'run-folder'],
+  'energy/meters': [...BASE, 'energy'],
+  'api/plan': [...BASE, 'exchange/outer'],
+  'exchange/net': BASE,
+  'data/loading': [...BASE, 'data', 'exchange/net'],
+  'data/hub': [...BASE, 'data', 'ml', 'exchange/combinations', 'data/loading'],
+  coordinator: [...BASE, 'exchange/outer', 'exchange/combinations', 'exchange/privacy', 'energy', 'exchange/net'],
+  island: [...LIBRARIES, 'exchange/net', 'data/loading'],
+  'api/schemas': [...BASE, 'energy', 'coordinator'],
+  'ml/accelerator': CORE,
+  'api/simulate': CORE,
+  'coordinator/config': [...CORE, 'data/hub', 'api/simulate'],
+  'coordinator/report': [...CORE, ...SETTINGS, 'api/schemas'],
+  market: [...CORE, 'coordinator/config', 'coordinator/report'],
+  'energy/provider': SUPPORT,
+  'coordinator/rl': [...CORE, 'api/schemas', 'coordinator/report'],
+  'ml/engine-choice': SUPPORT,
+  'coordinator/run-folder': SUPPORT,
+  'host/listener': [...BASE, 'exchange/net', 'coordinator/run-folder'],
+  migrations: [...BASE, 'coordinator', 'coordinator/run-folder'],
+  'exchange/relay': [...SUPPORT, 'host/listener'],
+  'data/preparation': RUN_PARTS,
+  'coordinator/run': RUN,
+  'api/launch': RUN,
+  'ml/artifacts': RUN,
+  'ml/predict': RUN,
+  'api/client': [...SUPPORT, 'coordinator/run-folder'],
   host: SERVICES,
-  'provider-page': [...SERVICES, 'host'],
-  api: [...SERVICES, 'host', 'client'],
-  cli: [...SERVICES, 'host', 'provider-page', 'client', 'api'],
+  'energy/provider-page': [...SERVICES, 'host'],
+  api: [...SERVICES, 'host', 'api/client'],
+  cli: [...SERVICES, 'host', 'energy/provider-page', 'api/client', 'api'],
 };
 
-const layers = Object.entries(ALLOWED_IMPORTS).map(([folder, allowed]) => ({
-  name: `imports-of-${folder}`,
-  from: { path: `^src/${folder}/` },
-  to: { path: '^(src/[^/]+/|bench/|test/)', pathNot: `^src/(${[folder, 'migrations', ...allowed].join('|')})/` },
+/** A regular expression for the files of these modules. @type {(...modules: string[]) => string} */
+function filesOf(...modules) {
+  const patterns = modules.map((module) => {
+    const inside = Object.keys(ALLOWED_IMPORTS).filter((other) => other.startsWith(`${module}/`));
+    return `${inside.map((other) => `(?!${other}/)`).join('')}${module}/`;
+  });
+  return `^src/(?:${patterns.join('|')})`;
+}
+
+const layers = Object.entries(ALLOWED_IMPORTS).map(([module, allowed]) => ({
+  name: `imports-of-${module}`,
+  from: { path: filesOf(module) },
+  to: { path: '^(src/[^/]+/|bench/|test/)', pathNot: filesOf(module, 'migrations', ...allowed) },
 }));
+
+const PURE = [
+  ...['exchange/outer', 'exchange/combinations', 'exchange/protocol', 'exchange/privacy'],
+  ...['energy', 'util/formats', 'market/core', 'api/plan'],
+];
 
 const rules = [
   { name: 'no-circular', from: {}, to: { circular: true } },
@@ -76,7 +96,7 @@ const rules = [
     name: 'pure-modules',
     comment: 'Time, randomness and I/O are passed in as arguments.',
     from: {
-      path: '^src/(outer|combinations|protocol|model-metrics|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
+      path: filesOf(...PURE, 'ml/metrics', 'api/simulate', 'coordinator/core', 'coordinator/features', 'island/core'),
       pathNot: '^src/energy/sources/|^src/util/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
     },
     to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },
@@ -84,7 +104,7 @@ const rules = [
   {
     name: 'pure-modules-write-no-files',
     from: {
-      path: '^src/(outer|combinations|protocol|energy|formats|market/core|privacy|plan)/',
+      path: filesOf(...PURE),
       pathNot: '^src/energy/sources/',
     },
     to: { path: '^src/util/(files|file-lock|threads|processes)\\.ts$' },
@@ -92,7 +112,7 @@ const rules = [
   {
     name: 'market-core-knows-no-training',
     from: { path: '^src/market/core/' },
-    to: { path: '^src/', pathNot: '^src/(market/core|protocol|util)/' },
+    to: { path: '^src/', pathNot: filesOf('market/core', 'exchange/protocol', 'util') },
   },
   {
     name: 'core-imports-no-feature',

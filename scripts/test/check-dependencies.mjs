@@ -1,5 +1,5 @@
 /**
- * Checks the imports of src/: the rules of .dependency-cruiser.mjs, and that no folders import each other at any depth.
+ * Checks the imports of src/: the rules of .dependency-cruiser.mjs, and that no modules, and no folders inside one, import each other.
  *
  * Usage: node scripts/test/check-dependencies.mjs
  */
@@ -49,6 +49,12 @@ export function folderCycles(imports) {
   return cycles;
 }
 
+/** Makes each module a folder of src/, as in `src/data:hub/model.ts`. @type {(file: string) => string} */
+const flattened = (file) =>
+  file.replace(/^src\/([^/]+)\/([^/]+)\//, (start, group, name) =>
+    Object.hasOwn(ALLOWED_IMPORTS, `${group}/${name}`) ? `src/${group}:${name}/` : start,
+  );
+
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const { enhancedResolveOptions, ...options } = config.options;
   const { output } = await cruise(['src'], { ...options, validate: true, ruleSet: config }, enhancedResolveOptions);
@@ -56,16 +62,16 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const imports = modules.flatMap(({ source, dependencies }) =>
     dependencies.filter(({ resolved }) => resolved.startsWith('src/')).map(({ resolved }) => [source, resolved]),
   );
-  const folders = new Set(modules.flatMap(({ source }) => /^src\/([^/]+)\//.exec(source)?.[1] ?? []));
+  const folders = new Set(modules.flatMap(({ source }) => /^src\/([^/]+)\//.exec(flattened(source))?.[1] ?? []));
   const problems = [
     ...[...folders]
-      .filter((folder) => !Object.hasOwn(ALLOWED_IMPORTS, folder))
+      .filter((folder) => !Object.hasOwn(ALLOWED_IMPORTS, folder.replace(':', '/')))
       .map((folder) => `src/${folder} is missing from ALLOWED_IMPORTS in .dependency-cruiser.mjs`),
     ...output.summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} → ${to}`),
     // A migration imports the types of the code that calls it.
-    ...folderCycles(imports.filter(([from]) => !from.startsWith('src/migrations/'))).map(
-      (cycle) => `folders import each other:\n  ${cycle.join('\n  ')}`,
-    ),
+    ...folderCycles(
+      imports.filter(([from]) => !from.startsWith('src/migrations/')).map((pair) => pair.map(flattened)),
+    ).map((cycle) => `folders import each other:\n  ${cycle.join('\n  ')}`),
   ];
   console.log(problems.join('\n') || `${modules.length} modules and ${imports.length} imports follow the rules.`);
   process.exitCode = problems.length === 0 ? 0 : 1;

@@ -1,5 +1,5 @@
 import { type ByteSource, damaged, openBytes, type Safetensors } from '../../ml/tensor/safetensors.ts';
-import type { IslandCheckpointStore } from '../trainer/checkpoint.ts';
+import type { IslandCheckpointStore } from '../core/checkpoint-store.ts';
 
 /**
  * Checkpoint storage in the origin private file system (OPFS, WHATWG File System Standard). A worker reads and writes

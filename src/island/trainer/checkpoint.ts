@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { elementsOf, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
-import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
+import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
 import {
   eachPiece,
   LazyArrays,
@@ -15,19 +15,10 @@ import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, filledLike, isStored } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';
+import type { IslandCheckpointStore } from '../core/checkpoint-store.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
 import type { Variates } from '../features/scaffold/control-variates.ts';
-
-/** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
-export interface IslandCheckpointStore {
-  names(): Promise<readonly string[]>;
-  /** Writes a file atomically, in chunks. A chunk is valid only until the next one is read. */
-  write(name: string, file: SafetensorsLayout): Promise<void>;
-  /** @throws HelioError HELIO-3001 if the file is corrupt */
-  open(name: string): Promise<Safetensors>;
-  remove(name: string): Promise<void>;
-}
 
 /** An island's checkpoint: parameters, optimizer state, step, fragment clocks and codec state. */
 export interface IslandCheckpoint {

@@ -11,12 +11,12 @@ import type { TrainingEngine } from '../../ml/training/training-engine.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';
+import type { IslandCheckpointStore } from '../core/checkpoint-store.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { PrivateExamples } from '../features/dp-sgd/dp-sgd.ts';
 import { recordingOf } from '../features/verification/retained-steps.ts';
 import { openParameters } from './assigned-parameters.ts';
-import type { IslandCheckpointStore } from './checkpoint.ts';
 import { createEmbeddedEngine, type EmbeddedEnginePlatform } from './embedded-engine.ts';
 
 /** Opens an island's data, parameters, checkpoints and engine for a run. */

@@ -9,9 +9,9 @@ import { epsilonText } from '../../../exchange/privacy/ledger/totals.ts';
 import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import type { NoisyGradients } from '../../../ml/training/trainer.ts';
 import type { Say } from '../../../util/notices.ts';
+import type { IslandCheckpointStore } from '../../core/checkpoint-store.ts';
 import type { LoadedExamples } from '../../data/delivered-data.ts';
-import type { IslandCheckpointStore } from '../../trainer/checkpoint.ts';
-import { storedSteps } from '../../trainer/stored-steps.ts';
+import { storedSteps } from './stored-steps.ts';
 
 /** Each time that lost rounds must be repeated, the noise is raised. The accountant slows down with each level. */
 const MAX_PLANS = 16;

@@ -1,11 +1,11 @@
 import { z } from 'zod';
-import type { NoisySteps } from '../../exchange/privacy/differential/sampled-gaussian.ts';
-import type { StepLedger } from '../../exchange/privacy/ledger/site-ledger.ts';
-import { groupSteps } from '../../exchange/privacy/ledger/totals.ts';
-import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
-import { tryParseJson } from '../../util/attempt.ts';
-import { HelioError } from '../../util/errors.ts';
-import type { IslandCheckpointStore } from './checkpoint.ts';
+import type { NoisySteps } from '../../../exchange/privacy/differential/sampled-gaussian.ts';
+import type { StepLedger } from '../../../exchange/privacy/ledger/site-ledger.ts';
+import { groupSteps } from '../../../exchange/privacy/ledger/totals.ts';
+import { layOutSafetensors } from '../../../ml/tensor/safetensors-layout.ts';
+import { tryParseJson } from '../../../util/attempt.ts';
+import { HelioError } from '../../../util/errors.ts';
+import type { IslandCheckpointStore } from '../../core/checkpoint-store.ts';
 
 const FILE = 'example-privacy.safetensors';
 const spentSchema = z.array(

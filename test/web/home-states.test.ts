@@ -8,7 +8,7 @@ import { readSiteFile } from '../../src/energy/provider/site-file.ts';
 import { linkIn, run, scratch, startWarm, tinyRun } from '../e2e/command.ts';
 import { httpDevice } from '../services/http-device.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { openHomePage, startProvider } from './home-page.ts';
+import { openHomePage, startProvider, TIMEOUT_MS } from './home-page.ts';
 
 slowDownSteps();
 
@@ -46,6 +46,7 @@ it.skipIf(findChromium() === undefined)(
       return /http[^'\s]+/.exec(stdout + stderr)![0];
     };
     const [expired, once] = [await invite('--expires', '1s'), await invite('--uses', '1')];
+    const expiredMs = Date.now() + 2_000;
     const { page, errors, press, sees } = await openHomePage((await startProvider(['--page'], folder)).link);
     const join = async (link: string): Promise<void> => {
       await page.getByLabel('Invitation').fill(link);
@@ -65,6 +66,15 @@ it.skipIf(findChromium() === undefined)(
       await page.getByRole('heading', { name: 'Mode' }).waitFor();
     };
 
+    await page.waitForTimeout(Math.max(0, expiredMs - Date.now()));
+    await join(expired);
+    await page
+      .getByRole('alert')
+      .getByText(/expired/)
+      .waitFor();
+    await press('Forget this invitation');
+    await page.getByRole('alert').waitFor({ state: 'detached' });
+
     await join(once);
     await page.getByText(/imports 2000 W that its battery does not supply/).waitFor();
     expect(await page.textContent('[data-flow=training] .value')).toBe('0 W');
@@ -78,20 +88,14 @@ it.skipIf(findChromium() === undefined)(
     await press('Always');
     await sees(/^Training/);
     await changeSettings('Machine', () => page.getByLabel('Name').fill('cellar'));
+    await host.said(/cellar is /);
     await page.locator('[data-figure="Merged work today"]', { hasText: /^[1-9]/ }).waitFor();
     await sees(/^Training/);
     expect(await page.textContent('main')).not.toContain('used up');
     await leave();
 
-    await join(expired);
-    await page
-      .getByRole('alert')
-      .getByText(/expired/)
-      .waitFor();
-    await press('Forget this invitation');
-    await page.getByRole('alert').waitFor({ state: 'detached' });
-
-    // Without an invitation, the host is asked.
+    // Without an invitation, the host is asked about a machine that it does not know.
+    await changeSettings('Machine', () => page.getByLabel('Name').fill('barn'));
     await join(linkIn(host.stderr()).replace(/invitation=[^&]+/, 'invitation=none'));
     await sees('Waiting for approval');
     await page.locator('[data-flow=training] .value', { hasText: /^0 W$/ }).waitFor();

@@ -49,12 +49,13 @@ it.skipIf(findChromium() === undefined)(
     first.child.kill('SIGINT');
     await first.done;
     const stopped = stored().work!.steps;
-    await friend.getByRole('heading', { name: /The run was stopped|cannot be reached/ }).waitFor();
+    await friend.getByRole('heading', { name: 'The host cannot be reached' }).waitFor();
 
     const second = serve('--resume', 'open');
     await second.said(/#open=\S+/);
     const page = await open(/http\S+#open=\S+/.exec(second.stderr())![0]);
     await page.goto(new URL('/runs/open', page.url()).href);
+    await friend.getByRole('heading', { name: /Your browser is training/ }).waitFor();
     await confirm(page, 'Stop');
     await second.done;
     await friend.getByRole('heading', { name: 'The run was stopped.' }).waitFor();

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { offerArguments } from '../../src/cli/market/provide.ts';
+import { cannotTrain, offerArguments } from '../../src/cli/market/provide.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/coordinator/config/run-file.ts';
 import { earnings } from '../../src/coordinator/run/market/machine-offer.ts';
@@ -132,4 +132,13 @@ it('estimates daily earnings from the solar windows and utilization', () => {
   expect(earnings({ ...sunny, windows: [] }, { offered: 0, rented: 0 })).toContain(
     '24.0 h a day, earning at most 2.4 credits',
   );
+});
+
+it.each([
+  ['trains', 'present', { link: 'joined' }, true],
+  ['has lost its host', 'present', { link: 'reconnecting' }, false],
+  ['is in a paused run', 'present', { link: 'joined', isRunPaused: true }, false],
+  ['is paused by its owner', 'away', { link: 'joined' }, false],
+])('the time of an island that %s is billed only if it can train', (_, state, island, isBilled) => {
+  expect(cannotTrain({ standing: { state }, island } as never)).toBe(!isBilled);
 });

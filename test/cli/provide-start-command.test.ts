@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
@@ -31,4 +31,13 @@ it('refuses a conflicting device and engine before it writes the site', async ()
   const { file, run } = setUp();
   await expect(run({ device: 'webgpu', engine: 'pytorch' })).rejects.toThrow('is a device of the embedded engine');
   expect(existsSync(file)).toBe(false);
+});
+
+it('accepts the same answers again, as after a crash, and refuses others', async () => {
+  const { file, run } = setUp();
+  await run({});
+  const written = readFileSync(file, 'utf8');
+  await run({});
+  await expect(run({ lat: '49' })).rejects.toThrow('already exists, with other settings');
+  expect(readFileSync(file, 'utf8')).toBe(written);
 });

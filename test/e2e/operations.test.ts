@@ -64,7 +64,7 @@ describe('a coordinator as a service', () => {
     });
     writeFileSync(
       path.join(folder, 'serve.yaml'),
-      'port: 0\nlease: 9\ncontinue: true\nno-lan: true\nannounce: [a.example, b.example:7]\n',
+      'port: 0\nheartbeat-timeout: 9\ncontinue: true\nno-lan: true\nannounce: [a.example, b.example:7]\n',
     );
     const first = startWarm(['serve', file, '--config', 'serve.yaml'], folder);
     await first.said(/heliotrope join '/);
@@ -170,8 +170,18 @@ describe('a coordinator as a service', () => {
 
   it.each<[string, string, NodeJS.ProcessEnv, RegExp]>([
     ['an unknown option in its file', 'prot: 1', {}, /serve\.yaml: unknown option prot.*port/s],
-    ['a wrong value in its file', 'lease: soon', {}, /serve\.yaml: lease is "soon".*from 1 to 3600 seconds/s],
-    ['a wrong value in its environment', 'lease: 9', { HELIOTROPE_PORT: 'x' }, /HELIOTROPE_PORT is "x".*whole number/s],
+    [
+      'a wrong value in its file',
+      'heartbeat-timeout: soon',
+      {},
+      /serve\.yaml: heartbeat-timeout is "soon".*from 1 to 3600 seconds/s,
+    ],
+    [
+      'a wrong value in its environment',
+      'heartbeat-timeout: 9',
+      { HELIOTROPE_PORT: 'x' },
+      /HELIOTROPE_PORT is "x".*whole number/s,
+    ],
     ['a file that is not YAML', 'a: [', {}, /serve\.yaml is not YAML/],
     ['an unknown kind of store', 'port: 0\nstore: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
     ['an unreachable database', 'port: 0\nstore: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],

@@ -179,3 +179,19 @@ it('says what to do if a base is deleted before the trainer opens it', () => {
   const file = path.join(import.meta.dirname, 'deleted.safetensors');
   expect(() => new NodeTrainerPlatform().openBase({ file })).toThrow(/was deleted while .* Start the island again/s);
 });
+
+it.each([
+  ['a provider', true, ['b']],
+  ["an owner's own island", false, ['a', 'b']],
+])('after its run, %s keeps a private base only if it is not a provider', (_, isProvider, kept) => {
+  const own = new BaseCache(cache.folder, undefined, isProvider);
+  const [privateBase, publicBase] = ['a'.repeat(64), 'b'.repeat(64)];
+  own.markPrivate(privateBase);
+  for (const hash of [privateBase, publicBase]) writeFileSync(path.join(own.folder, `${hash}.safetensors`), 'weights');
+  for (const hash of [privateBase, publicBase]) own.release(hash);
+  expect(
+    readdirSync(own.folder)
+      .map((name) => name[0])
+      .toSorted(),
+  ).toEqual(kept);
+});

@@ -257,3 +257,16 @@ describe('a lease is not taken over', () => {
     });
   });
 });
+
+it.each([
+  ['at most its deposit if it is capped', true, 19.999],
+  ['the shortfall from its other funds otherwise', false, 18.8],
+])('a tenant whose deployment is overdrawn pays %s', (_, isCapped, fundsLeft) => {
+  // 600,000 tokens cost 1.2 credits, and the deposit is 0.001 of the tenant's 20.
+  const { world, order } = begun({ depositMicro: 1_000, isCapped });
+  const lease = world.lease('T', 'P', order, { price: { perMTokensMicro: 2e6, perHourMicro: 0 } });
+  world.pass(600);
+  world.work('P', lease, 600_000);
+  world.pass(600);
+  expect(world.funds('T')).toBe(fundsLeft);
+});

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 from heliotrope.errors import HelioError
+from heliotrope.island.calls import Options
+from heliotrope.island.disclosure import Disclosure
 from heliotrope.privacy.accountant import NoisySteps, epsilon_of_rounds
 from heliotrope.privacy.data_sets import UNNAMED, identify_data
 from heliotrope.privacy.fixed_point import SiteNoise
@@ -102,3 +104,21 @@ def test_an_append_may_be_interrupted_anywhere_but_damage_is_refused(tmp_path: P
     for damaged in (first, file.read_bytes().replace(b'"noise":10', b'"noise":99'), b""):
         file.write_bytes(damaged)
         assert "HELIO-3001" in refusal(opened)
+
+
+def test_a_site_sends_unmasked_updates_only_with_consent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "home"))
+
+    def join(outer: dict[str, Any], allows_unmasked: bool = False) -> None:
+        common = ("link", "north", tmp_path, False, 1, "cpu", "process", 1, 1)
+        options = Options(*common, data=UNNAMED, allows_unmasked=allows_unmasked)
+        job = {"data": {"private": True}, "stop": {"steps": 4}, "outer": {"innerSteps": 2, **outer}}
+        welcome = {"run": "run", "job": job, "manifest": {"tensors": []}}
+        Disclosure(options, "key", lambda _: None).welcomed(welcome)
+
+    with pytest.raises(HelioError, match="does not mask updates"):
+        join({"strategy": "fedavg"})
+    join({"strategy": "fedavg"}, allows_unmasked=True)
+    join({"strategy": "fedavg", "secureAggregation": {}})

@@ -53,7 +53,9 @@ export function registerRun({ program }: Registrar): void {
     .action(([word = '']: readonly string[]) => {
       const remedy = /\.ya?ml$/.test(word)
         ? `To train: heliotrope train ${shellWord(word)}`
-        : 'To chat, name a run or a Hugging Face model: heliotrope chat HuggingFaceTB/SmolLM2-135M-Instruct. To manage runs: heliotrope runs --help';
+        : /^(submit|list|stop|pause|resume|remove)$/.test(word)
+          ? `Use \`heliotrope runs ${word === 'list' ? 'status' : word}\`.`
+          : 'To chat, name a run or a Hugging Face model: heliotrope chat HuggingFaceTB/SmolLM2-135M-Instruct. To manage runs: heliotrope runs --help';
       throw new HelioError('HELIO-1006', `There is no command \`heliotrope ${`run ${word}`.trim()}\`.`, remedy);
     });
 }

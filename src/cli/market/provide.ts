@@ -360,7 +360,7 @@ const islandStarter =
   };
 
 /** Whether the owner's policy, an unreachable host or a paused run keeps the island from training. */
-const cannotTrain = (status: SiteStatus | undefined): boolean =>
+export const cannotTrain = (status: SiteStatus | undefined): boolean =>
   status?.standing.state === 'away' ||
   (status?.island?.link ?? 'joined') !== 'joined' ||
   status?.island?.isRunPaused === true;

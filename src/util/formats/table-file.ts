@@ -106,7 +106,9 @@ function decompress(bytes: Uint8Array, { source, maxBytes = TABLE_LIMITS.bytes }
   const format = binaryFormatOf(bytes);
   if (format !== 'gzip' && format !== 'Zstandard') return bytes;
   try {
-    return (format === 'gzip' ? gunzipSync : zstdDecompressSync)(bytes, { maxOutputLength: maxBytes });
+    return format === 'gzip'
+      ? gunzipSync(bytes, { maxOutputLength: maxBytes })
+      : zstdDecompressSync(bytes, { maxOutputLength: maxBytes, rejectGarbageAfterEnd: true });
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLarge(source, maxBytes);
     throw unreadable(

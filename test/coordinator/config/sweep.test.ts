@@ -77,3 +77,11 @@ it('uploads the files that swept keys name, and ranks no trials on different dat
   expect(trials.map(({ values }) => values.data)).toEqual(files.map(({ name }) => `./${name}`));
   expect([files.length, incomparable]).toEqual([2, expect.stringContaining('differ in data')]);
 });
+
+it('adds up the ε of its trials, by basic composition', () => {
+  const base = 'data: { table: t.csv, target: y }\nstop: { steps: 10 }\n';
+  const epsilonOf = (parameters: string) =>
+    readSweep(`${base}sweep: { parameters: { ${parameters} } }`, 'grid.yaml')!.epsilon;
+  expect(epsilonOf('inner.differentialPrivacy.epsilon: [1, 2], seed: [1, 2]')).toBe(6);
+  expect(epsilonOf('seed: [1, 2]')).toBeNull();
+});

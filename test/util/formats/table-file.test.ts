@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { gzipSync } from 'node:zlib';
+import { gzipSync, zstdCompressSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseDates, parseDateTime } from '../../../src/util/formats/dates.ts';
@@ -287,4 +287,11 @@ it.each([
     [2, 'x', 1],
     [4, 'y', 2],
   ]);
+});
+
+it('reads all Zstandard frames of a table, and refuses one with junk between them', async () => {
+  const [first, second] = [zstdCompressSync('a,b\n1,2\n'), zstdCompressSync('3,4\n')];
+  expect((await readTableFile(file('two.csv.zst', Buffer.concat([first, second])), { source })).rows).toHaveLength(2);
+  const damaged = file('junk.csv.zst', Buffer.concat([first, Buffer.from('\n'), second]));
+  await expect(readTableFile(damaged, { source })).rejects.toThrow('its Zstandard data are damaged');
 });

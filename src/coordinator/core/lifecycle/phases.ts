@@ -330,8 +330,9 @@ function interrupt(tx: Transition): void {
   if (isStopping(tx) && (phase !== 'concluding' || isUnsettled(tx) || evaluation !== null)) return;
   if ((phase === 'training' || phase === 'paused') && isMerging(tx)) return;
   if (phase === 'gathering' || phase === 'measuring') {
-    enterPhase(tx, 'interrupted', 'stopped before training began');
-    return endRun(tx, 'interrupted', 'stopped before training began');
+    const reason = `stopped before training ${tx.state.merges === 0 ? 'began' : 'resumed'}`;
+    enterPhase(tx, 'interrupted', reason);
+    return endRun(tx, 'interrupted', reason);
   }
   if (checkpoint !== null) return;
   beginCheckpoint(tx, true);

@@ -135,6 +135,7 @@ const rules = [
         'src/coordinator/config/written-keys.ts',
         'src/coordinator/store/sql-store.ts',
         'src/coordinator/run/views/ended-run.ts',
+        'src/ml/artifacts/archive/run-archive.ts',
         'src/host/failover/presence.ts',
         'src/host/failover/tables.ts',
       ].map((file) => `^${file}`),

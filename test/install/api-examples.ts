@@ -82,23 +82,13 @@ join('link', { threads: '4' });
 (await plan('1B', { islands: 2 })).plan.loss.toFixed();
 `;
 
-/** Released code that supplies ONNX Runtime's own types. */
-const RELEASED = `
-import { WebGpuMemory } from 'heliotrope/dist/ml/engine/webgpu-memory.js';
-import type { InferenceSession } from 'onnxruntime-node';
-export const memoryOf = (session: InferenceSession) => new WebGpuMemory(async () => session);
-`;
-
 /** Type-checks a TypeScript consumer against the installed declarations. */
 export async function expectApiTypes(project: string, env: NodeJS.ProcessEnv): Promise<void> {
   const cwd = copyExamples(project);
   writeFileSync(path.join(cwd, 'mistakes.mts'), MISTAKES);
-  writeFileSync(path.join(cwd, 'released.mts'), RELEASED);
   const compilerOptions = {
     ...{ strict: true, noEmit: true, skipLibCheck: true, module: 'nodenext', target: 'es2022' },
     ...{ types: ['node'], typeRoots: [path.join(ROOT, 'node_modules/@types')] },
-    // Stands for the program's own dependency.
-    paths: { 'onnxruntime-node': [path.join(ROOT, 'node_modules/onnxruntime-node/dist/index.d.ts')] },
   };
   writeFileSync(path.join(cwd, 'tsconfig.json'), JSON.stringify({ compilerOptions, include: ['*.mts'] }));
   const tsc = [process.execPath, path.join(ROOT, 'node_modules/typescript/bin/tsc')];

@@ -112,7 +112,7 @@ it.skipIf(findChromium() === undefined)(
     await zoe.upload('text.txt', TEXT);
     await zoe.submit({ name: 'Poems about rain' });
     const home = await MarketClient.open(server.url, await newIdentity());
-    await expect(home.send({ kind: 'offer', offer: { ...OFFER, name: 'roof-pc' } })).rejects.toThrow('approves');
+    await home.send({ kind: 'offer', offer: { ...OFFER, name: 'roof-pc' } });
     const command = { kind: 'top-up', account: home.identity.publicKey, amountMicro: 3e6, reference: 'pay' };
     await server.operator.ask('POST', '/v1/market/operator/commands', { id: 'top-up-of-the-home', command });
     await home.send({ kind: 'payout', amountMicro: 3e6, to: 'IBAN DE02 1203 0000 0000 2020 51' });

@@ -104,8 +104,9 @@ it.skipIf(findChromium() === undefined)(
     const tokens = step('Tokens');
     await tokens.getByText('☀').waitFor();
     expect(await page.getByLabel('Steps').inputValue()).toBe('3');
-    expect((await tokens.locator('mark').allTextContents()).join('')).toBe('Yes ☀<|im_end|>');
-    expect(await tokens.textContent()).toMatch(/Is <b>\d+<\/b> even\?/);
+    const asked = Number(/Is <b>(\d+)<\/b> even\?/.exec((await tokens.textContent())!)![1]);
+    const answer = asked % 2 === 0 ? 'Yes' : 'No';
+    expect((await tokens.locator('mark').allTextContents()).join('')).toBe(`${answer} ☀<|im_end|>`);
 
     await page.getByRole('button', { name: 'Estimate time and energy' }).click();
     await step('Summary').getByText('Memory per island').waitFor();

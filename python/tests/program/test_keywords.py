@@ -291,8 +291,8 @@ def test_schedules_follow_those_of_transformers() -> None:
     torch = pytest.importorskip("torch")
     cases = list(itertools.product(("linear", "cosine", "constant_with_warmup"), (0, 3, 0.25), (5, 41)))
     script = """
-const { resolveRunFile } = await import(process.argv[1] + '/config/run-file.ts');
-const { withOverrides } = await import(process.argv[1] + '/config/overrides.ts');
+const { resolveRunFile } = await import(process.argv[1] + '/coordinator/config/run-file.ts');
+const { withOverrides } = await import(process.argv[1] + '/coordinator/config/overrides.ts');
 console.log(JSON.stringify(JSON.parse(process.argv[2]).map((keys) => {
   const entries = Object.entries(keys).map(([key, value]) => ({ flag: key, key, value }));
   return resolveRunFile(JSON.stringify(withOverrides(undefined, {}, entries)), 'run.yaml', '.');

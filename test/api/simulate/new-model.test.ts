@@ -67,5 +67,5 @@ it('estimates the traffic with and without a cap', async () => {
   const capped = await estimate({ maxTrafficGB: (12.5 * ROUND_BYTES) / 1e9 });
   expect(capped).toMatch(/12 merges of 12.9 kB.*\n.*capped at 198 kB/);
   expect(capped).toContain('outer.maxTrafficGB turns off outer.warmStart');
-  expect(await estimate({ maxTrafficGB: 0.001 }, 1)).toMatch(/capped at 1.00 MB.*turns off the backups/s);
+  expect(await estimate({ maxTrafficGB: 0.001 }, 1)).toMatch(/capped at 1.00 MB.*turns off hand-over/s);
 });

@@ -69,7 +69,7 @@ describe('a copy of the source, extended as in docs/guides/embedding.md#extend-h
   const printed = (code: string): unknown => JSON.parse(node('--input-type=module', '-e', code).stdout);
 
   it('applies the custom rule: both updates are scaled to the mean norm, 2', () => {
-    const code = `import { average } from './src/outer/average.ts';
+    const code = `import { average } from './src/exchange/outer/average.ts';
       const fragment = { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] };
       const deltas = [new Float32Array([3, 0]), new Float32Array([0, 1])];
       const handedIn = { deltas, shares: [0.5, 0.5], momentum: new Float32Array(2) };
@@ -78,7 +78,7 @@ describe('a copy of the source, extended as in docs/guides/embedding.md#extend-h
   });
 
   it('applies the custom optimizer: the second element’s momentum is reset', () => {
-    const code = `import { outerStep } from './src/outer/outer-optimizer.ts';
+    const code = `import { outerStep } from './src/exchange/outer/outer-optimizer.ts';
       const before = { parameters: new Float32Array(2), velocity: new Float32Array([2, -2]), second: new Float32Array(0), steps: 1 };
       const after = outerStep(before, new Float32Array([1, 1]), { optimizer: 'restart', rate: 1, momentum: 0.5 });
       console.log(JSON.stringify([...after.parameters]));`;

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parse } from 'yaml';
 import { findPrometheus } from '../../../scripts/install/prometheus.mjs';
+import { readAdminToken } from '../../../src/coordinator/run-folder/admin-token.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { prometheus } from '../../services/prometheus.ts';
@@ -45,7 +46,7 @@ describe('the Prometheus endpoint', () => {
     const steps = (of: string) =>
       [...of.matchAll(/^heliotrope_run_step\{run="(\w+)/gm)].map(([, run]) => run).toSorted();
     expect(steps(text)).toEqual(['moon', 'sun']);
-    expect(steps(await read(readFileSync(path.join(runs, 'sun/run.admin'), 'utf8').trim()))).toEqual(['sun']);
+    expect(steps(await read(readAdminToken(path.join(runs, 'sun'))))).toEqual(['sun']);
     const there = new Set([...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name));
     expect(text.match(/^# TYPE /gm)).toHaveLength(there.size);
     const asked = queries.flatMap((query) => [...query.matchAll(/heliotrope_\w+/g)].map(([name]) => name));

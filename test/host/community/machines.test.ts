@@ -66,18 +66,16 @@ it('stays open without a choice and says so, and keeps a choice through a restar
   expect(await notice()).toContain('Only machines that the operator has approved');
 });
 
-it('explains the wait to new and released providers, and refuses unclear names and unknown groups', async () => {
+it('explains the wait to providers, and refuses unclear names and unknown groups', async () => {
   const server = await start({ providers: 'approved' });
   const { operator } = server;
   const current = await idleMachine(server, {}, 'mistyped');
   await expect
     .poll(() => current.said.join(), PATIENT)
     .toMatch(new RegExp(`does not know this invitation.*approves it.*${current.id}`));
-  // A released provider logs the error, and sends its offer again.
-  const released = await MarketClient.open(server.url, await newIdentity());
-  await expect(released.send({ kind: 'offer', offer: OFFER })).rejects.toThrow(/approves it.*ID: [0-9a-f]{12}/);
-  await released.send({ kind: 'offer', offer: OFFER });
-  expect(await released.offers()).toEqual([]);
+  const second = await MarketClient.open(server.url, await newIdentity());
+  await second.send({ kind: 'offer', offer: OFFER });
+  expect(await second.offers()).toEqual([]);
 
   const approve = (named: string, groups?: string[]) =>
     operator.ask('PATCH', `${MACHINES}/${named}`, { state: 'approved', groups });
@@ -85,8 +83,8 @@ it('explains the wait to new and released providers, and refuses unclear names a
   await expect(approve('attic')).rejects.toThrow(/^404/);
   await expect(approve(current.id, ['lab'])).rejects.toThrow(/no machine group/);
   await expect(operator.ask('POST', '/v1/operator/machine-groups', { name: 'Approved' })).rejects.toThrow(/reserved/);
-  await approve(released.identity.publicKey);
-  expect(await released.offers()).toMatchObject([{ provider: released.identity.publicKey }]);
+  await approve(second.identity.publicKey);
+  expect(await second.offers()).toMatchObject([{ provider: second.identity.publicKey }]);
 
   const cli = async (...args: string[]): Promise<string> =>
     (await startWarm(['community', ...args, '--runs', server.runs], server.folder).done).stdout;

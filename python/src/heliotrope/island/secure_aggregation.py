@@ -225,7 +225,7 @@ class SecureAggregation:
     def _weight(
         self, outer: Message, sum_: Sum, asked: Contribute, inner_steps: int, examples: int | None
     ) -> float:
-        """This island's weight in the mean, from 0 to 1 (`weightInMerge` in `src/exchange/outer/merge.ts`)."""
+        """This island's weight in the mean, 0 to 1 (`weightInMerge` in `src/exchange/outer/merge.ts`)."""
         rule, site_weights = outer["secureAggregation"], outer.get("siteWeights", {})
         own = site_weights.get(self._name, 1)
         is_sampled_by_weight = outer.get("sampling", {}).get("by") == "weight"

@@ -24,7 +24,10 @@ class NoisySteps(NamedTuple):
 
 
 def epsilon_of_rounds(noise: float, delta: float, rounds: int) -> float:
-    """Site-level ε after `rounds` sums. Equals `epsilonOf` in `src/exchange/privacy/differential/accountant.ts`."""
+    """Site-level ε after `rounds` sums.
+
+    Equals `epsilonOf` in `src/exchange/privacy/differential/accountant.ts`.
+    """
     return _epsilon_of_zcdp(rounds / (2 * noise * noise), delta)
 
 

@@ -1,7 +1,7 @@
 """Recognizes data that a site has used before, although it was copied, reordered, extended or shortened.
 
-Mirrors `src/exchange/privacy/ledger/data-sets.ts` and `src/island/node/ledger/identify-data.ts`, except that only CSV,
-TSV, JSON and JSON Lines are read as tables, and that a large folder is sampled.
+Mirrors `src/exchange/privacy/ledger/data-sets.ts` and `src/island/node/ledger/identify-data.ts`, except that
+only CSV, TSV, JSON and JSON Lines are read as tables, and that a large folder is sampled.
 """
 
 from __future__ import annotations

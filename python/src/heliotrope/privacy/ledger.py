@@ -1,7 +1,8 @@
 """A site's privacy ledger: records each release before it happens, and refuses those beyond a budget.
 
 Mirrors `src/island/node/ledger/privacy-ledger.ts`.
-`src/exchange/privacy/ledger/entries.ts` defines the entries, and `src/island/node/ledger/ledger-file.ts` the files.
+`src/exchange/privacy/ledger/entries.ts` defines the entries, and `src/island/node/ledger/ledger-file.ts`
+the files.
 """
 
 from __future__ import annotations

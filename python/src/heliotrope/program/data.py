@@ -34,7 +34,8 @@ _PATH = re.compile(
 )
 # Three words, or a phrase in a script without spaces.
 _PROSE = re.compile(r"\S\s+\S+\s+\S|[^\0-\x7f]{8}")
-# The program reads a table of JSON up to this size (src/util/formats/table-file.ts), and a much larger one of CSV.
+# The program reads a table of JSON up to this size (src/util/formats/table-file.ts), and a much larger
+# one of CSV.
 _MAX_JSON_TABLE_BYTES = 2**25
 _LABEL_COLUMNS = ("label", "labels", "class", "sentiment", "intent")
 # With this empty field, the program undoes what Arrow does to tool calls (src/data/parquet-json.ts).

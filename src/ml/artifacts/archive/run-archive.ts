@@ -41,6 +41,7 @@ import { allNamedData } from '../../../data/loading/data-access.ts';
 import { isHubDataset } from '../../../data/loading/hub-dataset-files.ts';
 import { isGenuine } from '../../../exchange/protocol/receipts.ts';
 import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
+import { upgradeSnapshot } from '../../../migrations/run-state.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder, streamPiecesAtomic, writeFileAtomic } from '../../../util/files.ts';
 import { unlessDamaged } from '../../../util/json-file.ts';
@@ -156,14 +157,15 @@ export function readHistory(file: string): History {
   }
   const { data, error } = historySchema.safeParse(json);
   if (error !== undefined) throw invalid(`is malformed: ${z.prettifyError(error).slice(0, 500)}`);
-  const history = data as unknown as History;
+  const { checkpoint, ...log } = data as unknown as History;
   try {
+    const history = { ...log, checkpoint: checkpoint && { ...checkpoint, state: upgradeSnapshot(checkpoint.state) } };
     recover(history);
+    return history;
   } catch (cause) {
     // Events are only loosely validated, so the state machine may throw any error.
     throw invalid(`cannot be replayed: ${cause instanceof HelioError ? cause.what : 'it contains invalid events'}`);
   }
-  return history;
 }
 
 /**

@@ -99,7 +99,7 @@ export async function takePart(link: string, options: ScriptedOptions = {}): Pro
             kind: 'hello',
             protocol: PROTOCOL_VERSION,
             oldest: OLDEST_PROTOCOL,
-            capabilities: [],
+            capabilities: ['step-checks'],
             island: name,
             key: identity.publicKey,
             signature: await identity.sign(helloText(message.nonce, run, name)),

@@ -1,6 +1,6 @@
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { afterAll, expect, it } from 'vitest';
+import { afterAll, expect, it, vi } from 'vitest';
 import { newIdentity } from '../../src/exchange/protocol/identity.ts';
 import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { islandPath } from '../../src/exchange/protocol/messages.ts';
@@ -55,6 +55,7 @@ interface Home {
   rule(rest: ExplainedStatus | null): void;
   /** Leaves at once, with its unmerged steps. */
   crash(): void;
+  slowDown(): void;
 }
 
 async function join(
@@ -78,6 +79,7 @@ async function join(
   const home: Home = {
     name,
     crash: () => crash.abort(),
+    slowDown: () => void Object.assign(rules, { dutyShare: 0.01 }),
     rule(rest) {
       rules.rest = rest;
       changed();
@@ -125,18 +127,27 @@ const SUNSET = explainedStatus('away', 'no-sun', 'The sun has set.');
 
 it('a run that survives a sunset, a relief, a crash and a restart of its host ends like one island', async () => {
   const { invitation } = await host.submit({ file: runFile(true), name: 'passed' });
-  const control = (await source('passed')).live!.handOver!;
+  const run = await source('passed');
+  const control = run.live!.handOver!;
   control.limit(1);
+  const pins = vi.spyOn(run.live!.store, 'pin').mock;
   const steppers: Home[] = [];
+  const crashed = Promise.withResolvers<Home>();
   const onStep = (home: Home): void => {
     const count = steppers.push(home);
     if (count === 7) home.rule(SUNSET);
     if (count === 13) void control.relieve(home.name);
-    if (count === 24) home.crash();
+    const third = [...new Set(steppers)][2];
+    if (home !== third || count < steppers.indexOf(third) + ROUND) return;
+    // A crash loses a backup that is still on its way, so the third island goes slowly until one has arrived.
+    home.slowDown();
+    const backup = pins.calls.findLast(([name]) => name === 'optimizer')?.[1].model;
+    if (backup?.island !== home.name || backup.merges !== run.now().merges) return;
+    home.crash();
+    crashed.resolve(home);
   };
   for (const name of ['attic', 'barn', 'cellar']) await join(invitation, name, onStep);
-  await expect.poll(() => steppers.length, WAITING).toBe(24);
-  await steppers[23]!.ended;
+  await (await crashed.promise).ended;
   await (await source('passed')).act({ kind: 'pause' });
   await (await source('passed')).act({ kind: 'resume' });
   steppers[0]!.rule(null);

@@ -93,7 +93,7 @@ it('any answers give a valid site file that can be simulated', async () => {
         facing: fc.constantFrom('south', 'east and west', '10'),
         battery: fc.constantFrom('none', '5 kWh', '13.5', '500 Wh'),
         reserve: fc.constantFrom('0', '20', '75', '100'),
-        quiet: fc.constantFrom('none', '22-6', '0:00-24:00'),
+        quietHours: fc.constantFrom('none', '22-6', '0:00-24:00'),
         power: fc.constantFrom('60 W', '200 W', '1.5 kW'),
         mode: fc.option(fc.constantFrom(...MODES), { nil: undefined }),
       }),
@@ -114,7 +114,7 @@ it('any answers give a valid site file that can be simulated', async () => {
         const odd = simulateSite(site, Date.UTC(2026, 5, 20, 10, 10), Date.UTC(2026, 5, 21, 10, 10));
         expect(odd.trainedHours).toBeLessThanOrEqual(24);
         expect(trainedHours).toBeLessThanOrEqual(24);
-        if (site.policy.mode === 'off' || flags.quiet === '0:00-24:00') expect(trainedHours).toBe(0);
+        if (site.policy.mode === 'off' || flags.quietHours === '0:00-24:00') expect(trainedHours).toBe(0);
       },
     ),
     { numRuns: cases(40) },

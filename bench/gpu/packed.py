@@ -22,7 +22,7 @@ from tests.builtin.tiny_bases import RECORDS, all_linear, batch_of, job_of, lear
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 
 OWN_TYPES = ("llama", "qwen2", "qwen3")

@@ -20,7 +20,7 @@ from safetensors import safe_open
 from tokenizers import Tokenizer
 
 from heliotrope._platform import peak_memory_bytes
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.devices import select_device
 from heliotrope.builtin.learner import DataShape, Learner
 

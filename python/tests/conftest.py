@@ -8,6 +8,10 @@ import pytest
 
 from tests.cpu_time import charged_to
 from tests.forks import FORKED_PYTHON
+from tests.hosts import HELIOTROPE
+
+# Islands start from the bundle that the hosts use.
+os.environ["HELIOTROPE_COMMAND"] = " ".join(HELIOTROPE)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -34,7 +38,7 @@ def cpu_time(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture
 def forked_children(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Exchange processes and the ranks of `torch.multiprocessing` are forks."""
+    """The ranks of `torch.multiprocessing` are forks."""
     monkeypatch.setattr(sys, "executable", FORKED_PYTHON)
     monkeypatch.setattr(multiprocessing.spawn, "get_executable", lambda: os.fsencode(FORKED_PYTHON))
 

@@ -1,17 +1,14 @@
-"""Model fingerprints and the encoding of running statistics. Needs no PyTorch."""
+"""Model fingerprints. Needs no PyTorch."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import replace
 
-import numpy as np
 import pytest
 
 from heliotrope.errors import HelioError
-from heliotrope.exchange import EncodedFragment, FragmentExchange
 from heliotrope.fingerprint import Fingerprint, function_settings, require_settings, settings_of_run_file
-from heliotrope.protocol.manifest import Fragment, Manifest, Tensor, manifest_error
 
 OWN = Fingerprint(
     {"stem.weight": "a", "table": "b"},
@@ -72,29 +69,3 @@ def test_a_config_is_compared_with_the_run_file_in_any_rope_layout() -> None:
     base = {"architecture": "base", "config": {"rope_theta": 500_000, "rope_scaling": None}}
     with pytest.raises(HelioError, match="rope_theta is 500000 in the run, and 10000 in the model here"):
         require_settings(function_settings(config), settings_of_run_file(base))
-
-
-def test_statistics_are_sent_losslessly_after_the_compressed_parameters() -> None:
-    """docs/reference/protocol-extensions.md, running statistics."""
-    weight, variance = Tensor("weight", (3,), "other", 0, 0), Tensor("var", (1,), "other", 0, 3, "variance")
-    base, own = np.array([1, 1, 1, 1000], np.float32), np.array([0, 1, 2, 1e-3], np.float32)
-    exchange = FragmentExchange([Fragment(4, (weight, variance))], "int4", 0, [base])
-    alone = FragmentExchange([Fragment(3, (weight,))], "int4", 0, [base[:3]])
-    payload = bytes(exchange.contribute(0, own, 1).payload)
-    assert payload == bytes(alone.contribute(0, own[:3], 1).payload) + own[3:].tobytes()
-    assert exchange.receive(0, 1, EncodedFragment("update", "int4", payload), 1)[3] == own[3]
-
-
-def test_a_manifest_has_statistics_only_at_the_end_of_a_fragment() -> None:
-    def manifest(*statistics: bool) -> Manifest:
-        return {
-            "tensors": [
-                {"name": f"t{i}", "shape": [1], "role": "other", "fragment": 0, "offset": i}
-                | ({"statistic": "mean"} if is_statistic else {})
-                for i, is_statistic in enumerate(statistics)
-            ]
-        }
-
-    assert manifest_error(manifest(False, True), 1) is None
-    assert manifest_error(manifest(False, True, False), 1) == "t2 follows the statistics of fragment 0"
-    assert manifest_error(manifest(True), 1) == "fragment 0 has no parameter before t0"

@@ -7,92 +7,13 @@ import subprocess
 import sys
 import threading
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from heliotrope import _platform, cli
-from heliotrope.errors import HelioError, explain_import_error
-from heliotrope.island.calls import Options
-from heliotrope.island.naming import IslandName
-from heliotrope.island.process import ExchangeProcess
+from heliotrope.errors import explain_import_error
 
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-
-# Stands in for the exchange process: shares an array, has the trainer double it, and reports the sum.
-CHILD = """
-import asyncio, os, sys
-from heliotrope import _platform
-from heliotrope.island.shared_memory import SharedCounters
-from heliotrope.island.trainer_port import TrainerPort
-
-async def main():
-    pipe, memory = _platform.inherited(*sys.argv[1:])
-    board = SharedCounters(memory)
-    board.duty_share = 1
-    pipe.recv()
-    port = TrainerPort(pipe, os.getppid())
-    await port.asked()
-    port.array(0)
-    array = port.array(100_000)
-    array[:] = 1.5
-    await port.call("double", array)
-    await port.go(1, int(array.sum()))
-    os._exit(board.steps)
-
-asyncio.run(main())
-"""
-
-
-class Doubler:
-    def double(self, array: Any) -> None:
-        array *= 2
-
-
-def options_of(state: Path, link: str = "") -> Options:
-    return Options(
-        link, "studio", state, False, 1, "cpu", "process", reconnect_timeout_s=1, step_timeout_s=60
-    )
-
-
-def test_processes_share_arrays_and_notice_an_exit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    start = _platform.start_child
-    monkeypatch.setattr(
-        _platform, "start_child", lambda _, *rest: start([sys.executable, "-c", CHILD], *rest)
-    )
-    process = ExchangeProcess(options_of(tmp_path), Doubler())
-    try:
-        assert process.ask(timeout_s=120)
-        assert process.place == 300_000
-        process.stepped(7)
-        with pytest.raises(HelioError, match="exited with status 7"):
-            process.ask(timeout_s=120)
-    finally:
-        process.close("done")
-
-
-def test_the_exchange_process_starts_and_reports_a_bad_link(tmp_path: Path) -> None:
-    process = ExchangeProcess(options_of(tmp_path, "not a link"), Doubler())
-    try:
-        with pytest.raises(HelioError) as raised:
-            process.ask(timeout_s=120)
-        assert raised.value.code == "HELIO-1006"
-    finally:
-        process.close("done")
-
-
-def test_an_island_keeps_its_name_until_it_releases_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.delenv("HELIOTROPE_NAME", raising=False)
-    state = tmp_path / "Zoë 太陽"
-    first, second = IslandName(None, state), IslandName(None, state)
-    assert second.text == f"{first.text}-2"
-    first.release()
-    third = IslandName(None, state)
-    assert third.text == first.text
-    second.release()
-    third.release()
 
 
 def test_a_closed_stdin_interrupts_instead_of_killing() -> None:
@@ -120,8 +41,6 @@ def test_replaces_a_file_that_is_open_for_a_moment(tmp_path: Path) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     old.write_bytes(b"old")
     new.write_bytes(b"new")
-    with pytest.raises(FileExistsError):
-        _platform.publish_file(new, old)
     closing = threading.Timer(0.1, old.open("rb").close)
     closing.start()
     _platform.replace_file(new, old)

@@ -3,32 +3,34 @@
  * (`core/state-machine.ts`), and performs the effects that come back. A plain DiLoCo round is:
  *
  * 1. `#step` trains until the state machine reports the fragment as due (`core/rounds.ts`).
- * 2. The coordinator's `pull` yields a `contribute` effect, which uploads the update (`core/session/fragment-sync.ts`).
+ * 2. The coordinator's `pull` yields a `contribute` effect, which uploads the update (`core/session/model-sync.ts`).
  * 3. The merged fragment yields `open`, which decodes it, and `take`, which loads it into the trainer.
  *
  * Optional features plug in through `features/table.ts`.
  */
 
 import { withheldScores } from '../data/loading/site-consent.ts';
-import { decodeFloats, type Transfer } from '../exchange/protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../exchange/protocol/messages.ts';
 import { holdsOutOwn } from '../exchange/protocol/run-file/job.ts';
 import { type SiteScores, scoreVector } from '../ml/metrics/score-vector.ts';
-import { type Bytes, hold, release } from '../util/floats.ts';
+import type { Bytes } from '../util/floats.ts';
 import { rangePositionOf } from './core/assigned-work.ts';
+import type { FragmentClock } from './core/fragment-clock.ts';
 import type { CoordinatorConnection, Incoming, IslandPlatform } from './core/platform.ts';
-import { dataLeadOf } from './core/rounds.ts';
+import { dataLeadOf, KEEP_NONE } from './core/rounds.ts';
 import { SessionContext } from './core/session/context.ts';
 import type { Counters } from './core/session/counters.ts';
 import type { SessionHooks, StepSource } from './core/session/feature.ts';
 import { FragmentSync } from './core/session/fragment-sync.ts';
 import { ConnectionInbox, TaskAbandoned } from './core/session/inbox.ts';
+import type { ModelSync } from './core/session/model-sync.ts';
 import { SessionStartup } from './core/session/startup.ts';
-import type { InboundMessage, IslandEffect, IslandEvent } from './core/state.ts';
-import { activity, isWanted } from './core/state-machine.ts';
-import type { IslandExchange, IslandStep, IslandTrainer } from './core/trainer-interface.ts';
+import type { InboundMessage, IslandEffect, IslandEvent, Welcome } from './core/state.ts';
+import { activity } from './core/state-machine.ts';
+import type { GrantedTrainer, IslandExchange, IslandStep, IslandTrainer } from './core/trainer-interface.ts';
 import { handlerFor } from './core/transition.ts';
 import { ISLAND_FEATURES, transitionIsland } from './features/table.ts';
+import { countFreeSteps } from './free-steps.ts';
 
 export type Ending = 'finished' | 'interrupted' | 'failed';
 
@@ -36,6 +38,13 @@ export type Ending = 'finished' | 'interrupted' | 'failed';
 const IDLE_MS = 1_000;
 /** Longest run of steps that follow each other without a gap. The owner's rules apply between such runs. */
 const MAX_QUEUED_MS = 1_000;
+const MAX_GRANTED_STEPS = 500;
+
+/** A training loop's parts for a run. Without `sync`, this process holds the global model. */
+export type BeginLoop = (
+  welcome: Welcome,
+  context: SessionContext,
+) => { readonly trainer: IslandTrainer; readonly sync?: ModelSync };
 
 /** Runs the island's state machine against a real trainer and connection until the run ends. */
 export class IslandSession {
@@ -43,7 +52,9 @@ export class IslandSession {
   readonly #inbox: ConnectionInbox;
   readonly #features: readonly SessionHooks[];
   readonly #startup: SessionStartup;
-  readonly #sync: FragmentSync;
+  #sync: ModelSync;
+  /** Until the first welcome. */
+  #beginLoop: BeginLoop | undefined;
   #ending: Ending | undefined;
   /** Whether the held-out data is the island's own. It then evaluates all of it, not an assigned part. */
   #holdsOutOwn = false;
@@ -59,7 +70,9 @@ export class IslandSession {
     connection: CoordinatorConnection,
     trainer: IslandTrainer,
     exchange: IslandExchange,
+    beginLoop?: BeginLoop,
   ) {
+    this.#beginLoop = beginLoop;
     this.#inbox = new ConnectionInbox(connection);
     this.#context = new SessionContext({
       platform,
@@ -143,7 +156,13 @@ export class IslandSession {
    */
   async run(): Promise<Ending> {
     try {
-      return await this.#loop();
+      const ending = await this.#loop();
+      const { platform, state } = this.#context;
+      // The user's code goes on with the model, so it gets the run's final parameters.
+      if (ending === 'finished' && state.prepared && platform.loop?.hasOwnModel)
+        for (const fragment of state.clocks.keys())
+          await this.#sync.take({ kind: 'take', fragment, keep: KEEP_NONE, place: state.place });
+      return ending;
     } catch (error) {
       if (error instanceof TaskAbandoned) return 'interrupted';
       throw error;
@@ -166,7 +185,7 @@ export class IslandSession {
         context.counters.took('waitS', seconds);
       if (item === null) return this.#ending ?? 'interrupted';
       if (item !== 'timeout') await this.#handle(item);
-      else if (waitMs === 0) await this.#step();
+      else if (waitMs === 0) await (context.trainer.train === undefined ? this.#step() : this.#grantSteps());
     }
   }
 
@@ -198,7 +217,7 @@ export class IslandSession {
     // A queued step begins when the previous one ends.
     let startMs = platform.nowMs();
     do {
-      const mayQueueNext = source === undefined && this.#isNextStepCertain(queueUntilMs);
+      const mayQueueNext = source === undefined && this.#freeSteps(2, queueUntilMs) === 2;
       const queuesNext: boolean = mayQueueNext && !(isQueued && (await this.#inbox.hasItem()));
       const { state } = this.#context;
       const step = (): Promise<IslandStep | null> =>
@@ -217,40 +236,60 @@ export class IslandSession {
     } while (isQueued);
   }
 
-  /** Whether another step follows the coming one, with nothing to do in between, and ends before `untilMs`. */
-  #isNextStepCertain(untilMs: number): boolean {
+  /** Lets a training loop take the steps that need no decision, until anything else needs the session. */
+  async #grantSteps(): Promise<void> {
+    const context = this.#context;
+    const { platform, counters, state } = context;
+    const trainer = context.trainer as GrantedTrainer;
+    const steps = this.#freeSteps(MAX_GRANTED_STEPS, platform.nowMs() + MAX_QUEUED_MS);
+    const grant = { steps, place: state.place, dataLead: dataLeadOf(state), assigned: rangePositionOf(state) };
+    const taken = await this.#inbox.during(
+      trainer.train(grant),
+      (item) => this.#handle(item),
+      () => trainer.interrupt(),
+    );
+    if (taken.steps > 0) {
+      const { tokens, countedTokens, computeMs } = taken;
+      counters.stepped(computeMs / 1000, taken);
+      for (const feature of this.#features) feature.onStep?.(tokens, computeMs, taken);
+      this.#isThrottled = this.#stepDelayMs > 0;
+      await this.#dispatch({
+        kind: 'stepped',
+        steps: taken.steps,
+        tokens: countedTokens,
+        stepMs: computeMs / taken.steps,
+      });
+      if (counters.isReportDue(context.state.place)) context.reportProgress();
+    }
+    if (taken.saves) await this.#sync.save(null, context.state.clocks);
+  }
+
+  /** How many steps, from 1 to `max`, can follow each other with nothing to do in between, and end before `untilMs`. */
+  #freeSteps(max: number, untilMs: number): number {
     const { platform, state } = this.#context;
-    const [nowMs, { stepMs }] = [platform.nowMs(), state];
-    if (this.#isThrottled || this.#sync.hasDecoded || stepMs === 0 || nowMs + 2 * stepMs > untilMs) return false;
-    const after = transitionIsland(state, { kind: 'stepped', tokens: 0, stepMs });
-    if (dataLeadOf(after.state) !== dataLeadOf(state)) return false;
-    return after.effects.length === 0 && activity(after.state, nowMs).activity.kind === 'step';
+    if (this.#isThrottled || this.#sync.hasDecoded || state.stepMs === 0) return 1;
+    const nowMs = platform.nowMs();
+    return countFreeSteps(state, nowMs, Math.min(max, Math.floor((untilMs - nowMs) / state.stepMs)));
   }
 
   /** Turns an incoming item into an event. Payloads stay outside the state machine. */
   async #handle(item: Incoming): Promise<void> {
-    if (item.kind === 'told') return this.#dispatch({ kind: 'told', message: this.#parse(item.message) });
+    const { platform } = this.#context;
+    if (item.kind === 'told') {
+      if (platform.loop !== undefined && (await platform.loop.intercepts(item.message))) return;
+      return this.#dispatch({ kind: 'told', message: this.#parse(item.message) });
+    }
     if (item.kind !== 'received') {
       this.#startup.connectionChanged();
       return this.#dispatch(item);
     }
-    const { platform } = this.#context;
     const { content, payload, sinceMs } = item;
     if (content.kind === 'preparation' || content.kind === 'base') this.#startup.store(content.kind, item);
-    if (content.kind === 'global') this.#storeGlobal(content, item);
-    if (content.kind === 'merged') {
-      this.#sync.store(content, item.slices ?? payload);
+    if (content.kind === 'global' || content.kind === 'merged') await this.#sync.store(content, item);
+    if (content.kind === 'merged')
       platform.trace({ lane: 'download', name: 'merged', startMs: sinceMs, endMs: platform.nowMs() });
-    }
     await this.#dispatch({ kind: 'received', content });
     for (const feature of this.#features) await feature.onTransfer?.(content, payload);
-  }
-
-  #storeGlobal(content: Transfer['content'] & { readonly kind: 'global' }, { payload, sink }: Transfer): void {
-    const { state, newest } = this.#context;
-    const stored = sink?.takeFloats?.();
-    if (isWanted(state, content)) hold(newest, content.fragment, stored ?? decodeFloats(payload));
-    release(stored);
   }
 
   #parse(message: CoordinatorMessage): InboundMessage {
@@ -261,8 +300,14 @@ export class IslandSession {
       this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
       this.#startup.admitted(message);
     }
+    if (message.kind === 'download-begin' && (message.content.kind === 'global' || message.content.kind === 'merged'))
+      this.#sync.announce?.(message.content);
     if (message.kind !== 'welcome') return message;
     const welcome = this.#startup.welcome(message);
+    const begun = this.#beginLoop?.(welcome, this.#context);
+    this.#beginLoop = undefined;
+    this.#context.trainer = begun?.trainer ?? this.#context.trainer;
+    this.#sync = begun?.sync ?? this.#sync;
     this.#sync.onWelcome(welcome);
     return welcome;
   }
@@ -279,18 +324,16 @@ export class IslandSession {
   }
 
   async #perform(effect: IslandEffect): Promise<void> {
-    const { platform, exchange, counters, newest } = this.#context;
+    const { platform, counters } = this.#context;
     switch (effect.kind) {
       case 'hello':
         return this.#startup.hello(effect);
       case 'resume':
-        return this.#startup.resume(effect);
+        return this.#startup.resume(effect, this.#sync);
       case 'prepare':
         this.#holdsOutOwn = holdsOutOwn(effect.welcome.job);
         this.#withholds = withheldScores(effect.welcome.job, this.#context.platform.data);
-        this.#sync.startFrom(await this.#startup.prepare(effect.welcome));
-        await this.#sync.useStaging();
-        return this.#startup.restore(effect.welcome.restore);
+        return this.#startup.prepare(effect.welcome, this.#sync);
       case 'say':
         return platform.say(effect.sentence);
       case 'send':
@@ -304,24 +347,15 @@ export class IslandSession {
       case 'take':
         return this.#sync.take(effect);
       case 'rebase':
-        await this.#sync.drained();
-        return exchange.rebase(effect.fragment, effect.version);
-      case 'show': {
-        const { fragment, version, round } = effect.content;
-        await this.#sync.drained();
-        return exchange.show(fragment, version, newest[fragment]!, round);
-      }
-      case 'reset': {
-        const { fragment, round } = effect.content;
-        await this.#sync.drained();
-        return exchange.reset(fragment, newest[fragment]!, round);
-      }
+      case 'show':
+      case 'reset':
+        return this.#sync.setVersion(effect);
       case 'evaluate': {
         const [seconds] = await this.#context.timed('evaluate', () => this.#evaluate(effect.message));
         return counters.took('evaluateS', seconds);
       }
       case 'save':
-        await this.#context.timed('checkpoint', () => this.#save(effect));
+        await this.#context.timed('checkpoint', () => this.#save(effect.checkpoint, effect.clocks));
         return;
       case 'end':
         for (const feature of this.#features) feature.onLeave?.();
@@ -346,10 +380,9 @@ export class IslandSession {
       platform.say('connected and ready; training starts when the host has enough islands');
   }
 
-  async #save({ checkpoint, clocks }: IslandEffect & { readonly kind: 'save' }): Promise<void> {
-    const { trainer, exchange, longTask } = this.#context;
-    const codecState = await exchange.save();
-    await longTask(trainer.save(checkpoint, clocks, codecState).finally(() => codecState.residuals.forEach(release)));
+  async #save(checkpoint: string, clocks: readonly FragmentClock[]): Promise<void> {
+    const { trainer } = this.#context;
+    await this.#sync.save(checkpoint, clocks);
     // Counters restart from zero after a restore, so report the checkpoint's steps now.
     this.#context.reportProgress();
     this.#context.inBackground(async () => {

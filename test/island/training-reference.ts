@@ -14,7 +14,7 @@ import { seededRandom } from '../../src/util/random.ts';
 /** Reference losses for other engines: small runs whose data and initial parameters follow from a formula. */
 
 const VOCABULARY = 64;
-const ISLAND = 'attic';
+export const ISLAND = 'attic';
 
 /** Synthetic text in which each token mostly follows from the previous one. @param seed the seed of the data split */
 function tokens(length: number, seed: number): Uint32Array {

@@ -21,7 +21,7 @@ _HONEST_STEPS = 8
 
 def _install(device: str, plans_file: Path) -> None:
     from heliotrope.builtin import learner as module
-    from heliotrope.builtin.data.batches import Batch
+    from heliotrope.builtin.batch import Batch
     from heliotrope.builtin.learner import Learner, StepResult
     from heliotrope.builtin.plan import Plan, choose_plan
 

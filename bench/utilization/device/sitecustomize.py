@@ -21,7 +21,7 @@ _CHANGED_VALUES = 1_024
 def _install(tokens_per_s: float, slowdown: float) -> None:
     import torch
 
-    from heliotrope.builtin.data.batches import Batch
+    from heliotrope.builtin.batch import Batch
     from heliotrope.builtin.learner import Learner, StepResult
     from heliotrope.island.calls import Evaluation
 

@@ -5,47 +5,30 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import ctypes
 import io
 import itertools
-import mmap
 import os
 import re
-import secrets
 import shutil
 import signal
 import subprocess
 import sys
-import tempfile
-import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
-from multiprocessing import reduction
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 if sys.platform == "win32":
     import _winapi
     import msvcrt
     import shlex
-    from multiprocessing.connection import PipeConnection
-
-    Pipe = PipeConnection
 else:
-    import fcntl
     import resource
-    from multiprocessing.connection import Connection
-
-    Pipe = Connection
 
 IS_WINDOWS = sys.platform == "win32"
-
-# Shared memory: the descriptor of an anonymous file, or on Windows the name of a file mapping. Either is
-# freed when the last process that maps it ends.
-SharedMemory = int | str
 
 # Virus scanners and indexers open new files for a moment, during which Windows cannot rename or delete them.
 _BUSY_FILE_WAITS_S = (0.01, 0.05, 0.2, 0.5, 1.0, 2.0)
@@ -55,33 +38,9 @@ _STDIN_POLL_S = 0.2
 # Files.
 
 
-def default_state_folder() -> Path:
-    """The folder that `stateFolder` chooses for a full island."""
-    if IS_WINDOWS:
-        return Path(os.environ.get("LOCALAPPDATA") or Path.home()) / "heliotrope"
-    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "heliotrope"
-
-
-def try_lock(file: IO[Any]) -> bool:
-    """Lock an open file until it is closed or the process ends. Returns False if another holds the lock."""
-    try:
-        if sys.platform == "win32":
-            msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
-        else:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
-        return False
-    return True
-
-
 def replace_file(source: Path, target: Path) -> None:
     """Rename atomically, replacing `target`."""
     _while_busy(lambda: os.replace(source, target))
-
-
-def publish_file(source: Path, target: Path) -> None:
-    """Make `source` appear as `target` atomically. Raises FileExistsError instead of replacing a file."""
-    _while_busy(lambda: (os.rename if IS_WINDOWS else os.link)(source, target))
 
 
 def delete_file(file: Path) -> None:
@@ -97,58 +56,6 @@ def _while_busy(operation: Callable[[], None]) -> None:
     operation()
 
 
-def error_text(error: OSError) -> str:
-    """The system's description of an error, without addresses or paths."""
-    if sys.platform == "win32":
-        # Socket errors are Winsock codes, which the C library does not know.
-        code = error.winerror or error.errno or 0
-        if error.winerror or code >= 10_000:
-            return ctypes.FormatError(code).strip().rstrip(".")
-    return os.strerror(error.errno or 0)
-
-
-# Shared memory.
-
-
-def new_shared_memory(size_bytes: int) -> SharedMemory:
-    """Zeroed memory that does not count against a container's small /dev/shm."""
-    if IS_WINDOWS:
-        # The first `map_shared_memory` creates the mapping.
-        return f"Local\\heliotrope-{secrets.token_hex(16)}"
-    if hasattr(os, "memfd_create"):
-        descriptor: int = os.memfd_create("heliotrope")
-    else:
-        with tempfile.TemporaryFile() as file:
-            descriptor = os.dup(file.fileno())
-    os.truncate(descriptor, size_bytes)
-    return descriptor
-
-
-def map_shared_memory(memory: SharedMemory, size_bytes: int) -> mmap.mmap:
-    if sys.platform == "win32":
-        return mmap.mmap(-1, size_bytes, tagname=str(memory))
-    else:
-        return mmap.mmap(int(memory), size_bytes)
-
-
-def close_shared_memory(memory: SharedMemory) -> None:
-    """Existing mappings stay valid."""
-    if isinstance(memory, int):
-        os.close(memory)
-
-
-def send_shared_memory(pipe: Pipe, memory: SharedMemory, peer_pid: int) -> None:
-    """The sender must keep its mapping until the peer has mapped the memory."""
-    if isinstance(memory, int):
-        reduction.send_handle(pipe, memory, peer_pid)
-    else:
-        pipe.send(memory)
-
-
-def receive_shared_memory(pipe: Pipe) -> SharedMemory:
-    return str(pipe.recv()) if IS_WINDOWS else int(reduction.recv_handle(pipe))
-
-
 # Processes and signals.
 
 
@@ -158,69 +65,6 @@ def own_process_group() -> dict[str, Any]:
         return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
     else:
         return {"process_group": 0}
-
-
-def start_child(
-    command: Sequence[str], pipe: Pipe, memory: SharedMemory, environment: Mapping[str, str]
-) -> subprocess.Popen[bytes]:
-    """Start a process that calls `inherited` with its last two arguments."""
-    handle = pipe.fileno()
-    if sys.platform == "win32":
-        os.set_handle_inheritable(handle, True)
-        passed: dict[str, Any] = {
-            "startupinfo": subprocess.STARTUPINFO(lpAttributeList={"handle_list": [handle]})
-        }
-    else:
-        passed: dict[str, Any] = {"pass_fds": (handle, memory)}
-    return subprocess.Popen(
-        [*command, str(handle), str(memory)],
-        stdin=subprocess.DEVNULL,
-        env=environment,
-        **passed,
-        **own_process_group(),
-    )
-
-
-def inherited(pipe: str, memory: str) -> tuple[Pipe, SharedMemory]:
-    """The pipe and the shared memory that `start_child` passed."""
-    return Pipe(int(pipe)), memory if IS_WINDOWS else int(memory)
-
-
-def watch_pipe(pipe: Pipe, received: Callable[[Any], None], closed: Callable[[], None]) -> Callable[[], None]:
-    """Deliver a pipe's messages, then its end, on the event loop. Returns a function that stops this."""
-    loop = asyncio.get_running_loop()
-    if not IS_WINDOWS:
-        descriptor = pipe.fileno()
-
-        def stop() -> None:
-            loop.remove_reader(descriptor)
-
-        def read() -> None:
-            try:
-                message = pipe.recv()
-            except EOFError, OSError:
-                stop()
-                closed()
-            else:
-                received(message)
-
-        loop.add_reader(descriptor, read)
-        return stop
-
-    # Windows' event loop cannot wait for a pipe to become readable.
-    stopped = threading.Event()
-
-    def forward() -> None:
-        # RuntimeError: the event loop has closed.
-        with contextlib.suppress(RuntimeError):
-            with contextlib.suppress(EOFError, OSError):
-                while not stopped.is_set():
-                    loop.call_soon_threadsafe(received, pipe.recv())
-            if not stopped.is_set():
-                loop.call_soon_threadsafe(closed)
-
-    threading.Thread(target=forward, name="pipe", daemon=True).start()
-    return stopped.set
 
 
 def find_command(command: str) -> list[str] | None:

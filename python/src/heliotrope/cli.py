@@ -61,15 +61,9 @@ def _parser() -> argparse.ArgumentParser:
         help="device to train on (default: the fastest available)",
     )
     join.add_argument("--threads", type=_positive_int, help="number of CPU threads (default: all)")
-    join.add_argument(
-        "--data", type=Path, metavar="PATH", help="train on local text, which is never uploaded"
-    )
-    join.add_argument(
-        "--site", type=Path, metavar="FILE", help="site file (site.yaml) with the energy policy to follow"
-    )
-    join.add_argument(
-        "--state", type=Path, metavar="FOLDER", help="folder for the island's key and checkpoints"
-    )
+    join.add_argument("--data", metavar="PATH", help="train on local files, which are never uploaded")
+    join.add_argument("--site", metavar="FILE", help="site file (site.yaml) with the energy policy to follow")
+    join.add_argument("--state", metavar="FOLDER", help="folder for the island's key and checkpoints")
     timeout = join.add_mutually_exclusive_group()
     timeout.add_argument(
         "--reconnect-timeout",

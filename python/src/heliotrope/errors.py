@@ -6,56 +6,40 @@ import errno
 import sys
 from typing import Final
 
-# Exit status of each kind of failure: 1 failed, 2 usage, 3 unreachable, 4 refused, 5 timed out.
-_EXIT_STATUS: Final = {
-    "HELIO-1003": 2,
-    "HELIO-1006": 2,
-    "HELIO-1007": 2,
-    "HELIO-2002": 1,
-    "HELIO-2003": 2,
-    "HELIO-2005": 1,
-    "HELIO-3001": 1,
-    "HELIO-3002": 1,
-    "HELIO-3003": 4,
-    "HELIO-3004": 1,
-    "HELIO-4002": 3,
-    "HELIO-4003": 4,
-    "HELIO-4004": 4,
-    "HELIO-4005": 4,
-    "HELIO-4006": 4,
-    "HELIO-4008": 4,
-    "HELIO-4009": 4,
-    "HELIO-4011": 4,
-    "HELIO-4012": 4,
-    "HELIO-5001": 5,
-    "HELIO-5002": 1,
-}
+# Exit statuses besides 1 (failed): 2 usage, 3 unreachable, 4 refused, 5 timed out. The island's errors have
+# their own.
+_EXIT_STATUS: Final = {"HELIO-1006": 2, "HELIO-2003": 2, "HELIO-3003": 4, "HELIO-4006": 4, "HELIO-5001": 5}
 
 # The third-party packages that an island imports, and what to install for each.
 _PACKAGES: Final = {
     "torch": "torch safetensors",
-    **{name: name for name in ("safetensors", "numpy", "cryptography", "websockets")},
+    **{name: name for name in ("safetensors", "numpy")},
 }
 
 
 class HelioError(Exception):
     """An error with a stable `code`, a description (`what`), a fix (`remedy`) and an `exit_status`."""
 
-    def __init__(self, code: str, what: str, remedy: str, subcode: str | None = None) -> None:
+    def __init__(
+        self, code: str, what: str, remedy: str, subcode: str | None = None, exit_status: int | None = None
+    ) -> None:
         super().__init__(f"{what} {remedy}")
         self.code = code
         self.what = what
         self.remedy = remedy
         # Tells apart the cases of one code. `ErrorSubcode` in src/util/errors.ts lists the values.
         self.subcode = subcode
+        self.exit_status = exit_status or _EXIT_STATUS.get(code, 1)
 
     @property
-    def exit_status(self) -> int:
-        return _EXIT_STATUS.get(self.code, 1)
+    def fields(self) -> dict[str, str]:
+        """For JSON."""
+        fields = {"code": self.code, "what": self.what, "remedy": self.remedy}
+        return fields if self.subcode is None else {**fields, "subcode": self.subcode}
 
-    def __reduce__(self) -> tuple[type[HelioError], tuple[str, str, str, str | None]]:
-        # Errors are pickled between the exchange process and the training process.
-        return HelioError, (self.code, self.what, self.remedy, self.subcode)
+    def __reduce__(self) -> tuple[type[HelioError], tuple[str, str, str, str | None, int]]:
+        # Errors are pickled between ranks.
+        return HelioError, (self.code, self.what, self.remedy, self.subcode, self.exit_status)
 
 
 def explain_import_error(error: ImportError | OSError) -> HelioError:

@@ -1,36 +1,27 @@
-"""`heliotrope-island`, which also prints each batch that it trains on, and each data request, as JSON."""
+"""`heliotrope-island`, which also prints each batch that it trains on, as JSON."""
+
+from __future__ import annotations
 
 import json
 import os
 import sys
-import time
 from typing import Any
 
-from heliotrope.builtin.data.island_data import IslandData
-from heliotrope.builtin.data.port import DataPort
+from heliotrope.builtin.island_data import IslandData
 from heliotrope.cli import main
 
-training, ask = IslandData.training, DataPort.ask
+training, has_arrived = IslandData.training, IslandData.has_arrived
+# The first rows arrive late, so that the island polls without having taken a step.
+late = [False, False]
 
 
-def record(**fields: Any) -> None:
-    os.write(1, f"{json.dumps(fields)}\n".encode())
-
-
-def recorded_training(self: IslandData, step: int) -> Any:
-    batch = training(self, step)
-    record(step=step, rows=batch.inputs.tolist())
+def recorded_training(self: IslandData, number: int, following: int | None) -> Any:
+    batch = training(self, number, following)
+    os.write(1, f"{json.dumps({'step': number, 'rows': batch.inputs.tolist()})}\n".encode())
     return batch
 
 
-def recorded_ask(self: DataPort, what: str, most_bytes: int) -> bytes:
-    record(path=what)
-    # The first rows arrive late, so that the island polls without having taken a step.
-    if what.startswith("rows/") and what.split("/")[2] == "0":
-        time.sleep(1.5)
-    return ask(self, what, most_bytes)
-
-
 if __name__ == "__main__":
-    IslandData.training, DataPort.ask = recorded_training, recorded_ask
+    IslandData.training = recorded_training
+    IslandData.has_arrived = lambda *given: late.pop() if late else has_arrived(*given)
     sys.exit(main())

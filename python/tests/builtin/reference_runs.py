@@ -1,13 +1,16 @@
 """Small runs with reference results from Node (`scripts/generate/write-training-reference.ts`).
 
-Data and initial parameters come from the same formulas as in `test/island/training-reference.ts`.
+Initial parameters come from the same formula as in `test/island/training-reference.ts`, and batches from Node.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import math
+import subprocess
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -18,9 +21,10 @@ import torch
 from safetensors.torch import save_file
 
 from heliotrope.assignment import Assignment
-from heliotrope.builtin.data.seeded_random import random_words
+from heliotrope.builtin.seeded_random import random_words
 from heliotrope.builtin.trainer import BuiltinTrainer
-from tests.builtin.delivering_host import OFFER, Host, hosting
+from heliotrope.frames import Frame, read_frame
+from tests.hosts import NODE, ROOT
 
 FIXTURES = Path(__file__).parents[3] / "test/fixtures"
 REFERENCE = json.loads((FIXTURES / "training-reference.json").read_text())
@@ -53,42 +57,13 @@ def first_parameters(run: dict[str, Any]) -> dict[str, torch.Tensor]:
 
 
 @cache
-def tokens(length: int, seed: int) -> np.ndarray[Any, Any]:
-    words = iter((random_words(2 * length, seed) / 2.0**32).tolist())
-    found = [0]
-    for _ in range(length):
-        follows = next(words) < 0.8
-        found.append((5 * found[-1] + 3) % VOCABULARY if follows else int(next(words) * VOCABULARY))
-    return np.array(found[1:], "<u2")
-
-
-def examples(count: int, shape: list[int], numeric: bool, seed: int) -> np.ndarray[Any, Any]:
-    """Each row holds the features, then a class or two regression targets."""
-    uniform = random_words(count * math.prod(shape), seed) / 2.0**32
-    features = (2 * uniform - 1).astype(np.float32).reshape(count, -1)
-    a, b = features[:, 0].astype(np.float64), features[:, 1].astype(np.float64)
-    targets = np.stack([a + b, a - b], 1) if numeric else features[:, :3].argmax(1)[:, None]
-    return np.hstack([features, targets]).astype("<f4").flatten()
-
-
-def deliver(host: Host, run: dict[str, Any]) -> str:
-    """Load a run's data into a mock host. Returns the run's preparation."""
-    model = run["job"]["model"]
-    if "paths" in run["job"]["data"]:
-        for part, length, seed in (("training", 6_000, 1), ("held-out", 600, 2)):
-            index = host.cut(tokens(length, seed), "u16")
-            host.tell(
-                part, {"kind": "text", "vocabularySize": VOCABULARY, "tokens": index, "documents": None}
-            )
-        vocabulary = {str(i): i for i in range(VOCABULARY)}
-        tokenizer = {"model": {"type": "BPE", "vocab": vocabulary, "merges": []}}
-        return json.dumps({"kind": "text", "tokenizerJson": json.dumps(tokenizer), "endOfText": "0"})
-    numeric = model.get("task") == "regression"
-    shape, outputs = [2, 8, 4] if model["architecture"] == "cnn" else [5], 2 if numeric else 3
-    for part, count, seed in (("training", 50, 1), ("held-out", 10, 2)):
-        common = {"kind": "examples", "shape": shape, "outputs": outputs, "numeric": numeric, "scaling": None}
-        host.tell(part, {**common, "rows": host.cut(examples(count, shape, numeric, seed), "f32")})
-    return json.dumps({"kind": "table", "shape": shape, "outputs": outputs})
+def _frames() -> dict[tuple[Any, ...], Frame]:
+    output = subprocess.check_output([NODE, ROOT / "test/island/reference-batches.ts"])
+    stream, frames = io.BytesIO(output), {}
+    while stream.tell() < len(output):
+        frame = read_frame(stream.readinto)
+        frames[tuple(frame[0]["key"])] = frame
+    return frames
 
 
 def write(trainer: BuiltinTrainer, parameters: dict[str, torch.Tensor]) -> None:
@@ -96,7 +71,7 @@ def write(trainer: BuiltinTrainer, parameters: dict[str, torch.Tensor]) -> None:
     with torch.no_grad():
         for name, parameter in trainer.parameters.items():
             parameter.copy_(parameters[name])
-    trainer.anchor(parameters)
+    trainer.learner.anchor(parameters)
 
 
 @contextmanager
@@ -109,23 +84,25 @@ def trainer_of(
     base = folder / "base.safetensors" if frozen else None
     if base is not None:
         save_file(frozen, base)
-    with hosting(Host()) as host:
-        preparation = deliver(host, run)
-        given = (
-            "reference",
-            job or run["job"],
-            REFERENCE["island"],
-            0,
-            1,
-            OFFER,
-            host.url,
-            preparation,
-            base,
-            True,
-        )
-        trainer = BuiltinTrainer(Assignment(*given), device=torch.device("cpu"), **more)
-        write(trainer, parameters)
-        try:
-            yield trainer
-        finally:
-            trainer.close()
+
+    def request_batch(part: str, number: int) -> Future[Frame]:
+        requested: Future[Frame] = Future()
+        requested.set_result(_frames().get((run["name"], part, number)))
+        return requested
+
+    # Only the first rank requests batches, so the others are told the data's shape.
+    data = more.pop("data", None) or data_of(run)
+    assignment = Assignment("reference", job or run["job"], base=base, data=data)
+    trainer = BuiltinTrainer(assignment, request_batch, device=torch.device("cpu"), **more)
+    write(trainer, parameters)
+    go_to(trainer, 0)
+    yield trainer
+
+
+def data_of(run: dict[str, Any]) -> dict[str, Any]:
+    return _frames()[run["name"],][0]["data"]
+
+
+def go_to(trainer: BuiltinTrainer, place: int) -> None:
+    """Assign the batches from this step on."""
+    trainer.assign_steps(place, [(number, 0) for number in range(place, 200)], 1)

@@ -18,7 +18,7 @@ import torch.nn.functional as F  # noqa: E402, N812
 from safetensors.torch import save_file  # noqa: E402
 
 from heliotrope.builtin import devices, loss_scale, losses  # noqa: E402
-from heliotrope.builtin.data.batches import Batch  # noqa: E402
+from heliotrope.builtin.batch import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
 from heliotrope.builtin.learner import DataShape, Learner  # noqa: E402
 from heliotrope.builtin.memory_estimate import activations_of, state_bytes  # noqa: E402

@@ -11,7 +11,7 @@ import numpy as np
 import torch
 import torch.nn.functional as F  # noqa: N812
 
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.packed import Packed
 from heliotrope.engine.policy import policy_gradient, score

@@ -53,9 +53,8 @@ def test_islands_train_each_record_once_in_each_epoch(
         host.until("finished: validation")
     lines = [json.loads(line) for log in tmp_path.glob("*.log") for line in log.read_text().splitlines()]
     # A batch that missed its merge is trained again, so each is counted once.
-    batches = {line["step"]: line["rows"] for line in lines if "step" in line}
+    batches = {line["step"]: line["rows"] for line in lines}
     assert sorted(batches) == list(range(3 * 45))
     for epoch in range(3):
         rows = Counter(tuple(row) for step in range(45) for row in batches[45 * epoch + step])
         assert list(rows.values()) == [1] * 180
-    assert any(line.get("path", "").startswith("rows/") for line in lines)

@@ -26,7 +26,7 @@ from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from heliotrope import _interruption
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.builtin.loop import BuiltinLoop, Machine
 from heliotrope.builtin.models.families import build_model
@@ -238,7 +238,7 @@ def test_a_python_islands_checkpoint_resumes_on_another_number_of_ranks(tmp_path
     first.step(batch_of())
     for name in ("2", "3"):
         last, restored = learner_of(job, tmp_path, sharded=False), np.zeros(5, np.float32)
-        assert loop_of(last, tmp_path).restore(name, (), (restored,)) == ()
+        assert loop_of(last, tmp_path).restore(name, (), (restored,)).clocks == ()
         assert restored.tolist() == residual.tolist()
         assert_trains_alike(last, first, batch_of(), steps=1)
         first = learner_of(job, tmp_path, sharded=False)

@@ -15,8 +15,7 @@ import torch.distributed as dist  # noqa: E402
 import torch.multiprocessing as processes  # noqa: E402
 
 from heliotrope.errors import HelioError  # noqa: E402
-from heliotrope.island.clocks import RoundRanges  # noqa: E402
-from tests.builtin.reference_runs import RUNS, trainer_of  # noqa: E402
+from tests.builtin.reference_runs import RUNS, data_of, go_to, trainer_of  # noqa: E402
 
 MUON, ADAMW = RUNS["llama, 200 steps"], RUNS["llama, adamw, wsd"]
 SLOW = RUNS["llama, slow momentum"]
@@ -44,56 +43,31 @@ def test_resumes_from_a_saved_state(run: dict[str, Any], optimizer: str, tmp_pat
             for name, parameter in second.parameters.items():
                 parameter.copy_(first.parameters[name])
         second.load(first.state())
-        assert second.steps == 2
+        assert second.learner.steps == 2
+        go_to(second, 2)
         assert [second.step().loss for _ in range(2)] == pytest.approx(losses[2:], abs=1e-6)
-
-
-@pytest.mark.parametrize(
-    ("part", "setting"), [("outer", {"strategy": "scaffold"}), ("model", {"personal": "head"})]
-)
-def test_rejects_unsupported_settings(part: str, setting: dict[str, str], tmp_path: Path) -> None:
-    job = copy.deepcopy(ADAMW["job"])
-    job[part].update(setting)
-    with pytest.raises(HelioError, match="Python islands do not support"), trainer_of(ADAMW, tmp_path, job):
-        pass
 
 
 def test_moves_to_another_step_of_the_schedule_and_data(tmp_path: Path) -> None:
     with trainer_of(ADAMW, tmp_path) as trainer, trainer_of(ADAMW, tmp_path) as other:
-        trainer.go_to(3)
-        other.go_to(3)
+        go_to(trainer, 3)
+        go_to(other, 3)
         assert trainer.step().loss == pytest.approx(other.step().loss, abs=1e-6)
-        assert trainer.steps == 4
-        assert trainer.optimizers[0].param_groups[0]["lr"] == pytest.approx(ADAMW["job"]["inner"]["rate"])
-
-
-@pytest.mark.parametrize("lead", [4, -2])
-def test_a_data_lead_moves_the_data_but_not_the_schedule(lead: int, tmp_path: Path) -> None:
-    def step_at(place: int, data_lead: int) -> tuple[float, int]:
-        with trainer_of(ADAMW, tmp_path) as trainer:
-            trainer.go_to(place, data_lead)
-            return trainer.step().loss, trainer.steps
-
-    loss, steps = step_at(3, lead)
-    assert (loss, steps) == (pytest.approx(step_at(3 + lead, 0)[0], abs=1e-6), 4)
-    assert loss != pytest.approx(step_at(3, 0)[0], abs=1e-6)
+        assert trainer.learner.steps == 4
+        assert trainer.learner.optimizers[0].param_groups[0]["lr"] == pytest.approx(
+            ADAMW["job"]["inner"]["rate"]
+        )
 
 
 def test_a_lease_sets_the_batch_and_the_pace_of_the_schedule(tmp_path: Path) -> None:
     job = changed(ADAMW, warmUpSteps=10)
     with trainer_of(ADAMW, tmp_path, job) as leased, trainer_of(ADAMW, tmp_path, job) as plain:
-        # The round began at step 3, and this is its second step.
-        leased.follow_ranges(RoundRanges(((2, 1), (7, 5)), 0.5, 1.5), 1, 4)
-        plain.go_to(7)
+        # The round began at step 3, and this is its second step, with a schedule stride of 0.5.
+        leased.assign_steps(4, [(7, 2 * (0.5 - 1))], 1.5)
+        go_to(plain, 7)
         assert leased.step().loss == pytest.approx(plain.step().loss, abs=1e-6)
         rate = 1.5 * job["inner"]["rate"] * (3 + 2 * 0.5) / 10
-        assert leased.optimizers[0].param_groups[0]["lr"] == pytest.approx(rate)
-
-
-def test_rejects_runs_with_differential_privacy(tmp_path: Path) -> None:
-    job = changed(ADAMW, differentialPrivacy={"epsilon": 4, "delta": 1e-5, "clip": 1})
-    with pytest.raises(HelioError, match="sets inner"), trainer_of(ADAMW, tmp_path, job):
-        pass
+        assert leased.learner.optimizers[0].param_groups[0]["lr"] == pytest.approx(rate)
 
 
 def test_skips_non_finite_gradients_and_fails_after_ten(tmp_path: Path) -> None:
@@ -104,7 +78,7 @@ def test_skips_non_finite_gradients_and_fails_after_ten(tmp_path: Path) -> None:
             trainer.parameters["model.norm.weight"].fill_(float("inf"))
         results = [trainer.step() for _ in range(9)]
         assert all(result.skipped and result.tokens == 0 for result in results)
-        assert trainer.steps == 10
+        assert trainer.learner.steps == 10
         same = [torch.equal(p, good[name]) for name, p in trainer.parameters.items()]
         assert same.count(False) == 1
         with pytest.raises(HelioError, match="Training diverged") as raised:
@@ -147,14 +121,14 @@ def test_two_ranks_train_like_one(tmp_path: Path) -> None:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
-    processes.spawn(_train_on_a_rank, (port, str(tmp_path)), nprocs=2)
+    processes.spawn(_train_on_a_rank, (port, str(tmp_path), data_of(DROPPED)), nprocs=2)
 
 
-def _train_on_a_rank(rank: int, port: int, folder: str) -> None:
+def _train_on_a_rank(rank: int, port: int, folder: str, data: dict[str, Any]) -> None:
     """The reference has dropout, and more micro-batches than a rank has rows."""
     torch.set_num_threads(1)
     dist.init_process_group("gloo", f"tcp://127.0.0.1:{port}", rank=rank, world_size=2)
-    with trainer_of(DROPPED, Path(folder), ranks=dist.group.WORLD) as trainer:
+    with trainer_of(DROPPED, Path(folder), ranks=dist.group.WORLD, data=data) as trainer:
         losses = [trainer.step().loss for _ in DROPPED["losses"]]
         measured = trainer.evaluate(0, 1)
     dist.destroy_process_group()

@@ -9,7 +9,7 @@ import torch
 import transformers
 from safetensors.torch import save_file
 
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.builtin.models.layers import Embedding
 from tests.builtin.reference_runs import RUNS

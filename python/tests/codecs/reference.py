@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from heliotrope.codecs import FloatArray
+from heliotrope.floats import Floats
 
 _SMALLEST_NORMAL = 2.0**-126
 
 
-def reference_bytes(name: str, numbers: FloatArray) -> bytes:
+def reference_bytes(name: str, numbers: Floats) -> bytes:
     match name:
         case "f32":
             return numbers.tobytes()
@@ -41,11 +41,11 @@ def _upper_half(bits: int) -> int:
     return bits >> 16 if up & 0x7F80 == 0x7F80 else up
 
 
-def _blocks(numbers: FloatArray) -> list[FloatArray]:
+def _blocks(numbers: Floats) -> list[Floats]:
     return [numbers[start : start + 256] for start in range(0, numbers.size, 256)]
 
 
-def _scaled(numbers: FloatArray, steps: int, bits: int, code: Callable[[float], int]) -> bytes:
+def _scaled(numbers: Floats, steps: int, bits: int, code: Callable[[float], int]) -> bytes:
     scales, codes = [], []
     for block in _blocks(numbers):
         scale = max(abs(x) for x in block) / np.float32(steps)
@@ -65,7 +65,7 @@ def _e3m0_code(quotient: float) -> int:
     return code + 8 if quotient < 0 else code
 
 
-def _by_means(numbers: FloatArray, factor: float, bits: int, code: Callable[[float, float], int]) -> bytes:
+def _by_means(numbers: Floats, factor: float, bits: int, code: Callable[[float, float], int]) -> bytes:
     scales, codes = [], []
     for block in _blocks(numbers):
         sums = [0.0] * 4

@@ -46,7 +46,7 @@ def trace(case: Case, fake_mode: Any) -> dict[str, Any]:
     import torch.distributed as dist
 
     from heliotrope import _platform
-    from heliotrope.builtin.data.batches import Batch
+    from heliotrope.builtin.batch import Batch
     from heliotrope.builtin.learner import DataShape, Learner
     from heliotrope.builtin.preflight import GPU_RESERVE_BYTES, check_job, min_bytes
     from tests.gpu_trace.counter import OperatorCounter

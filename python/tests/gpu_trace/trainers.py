@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.models.families import build_model
 from tests.gpu_trace.models import library_model
 

@@ -109,7 +109,7 @@ def test_a_sharded_island_survives_the_kill_of_each_process(tmp_path: Path) -> N
         island = start(host, *TORCHRUN, "--max-restarts", "3", LOOP, "--out", out)
         for killed in (
             lambda: processes(LOOP.name, island.pid)[-1],
-            lambda: processes("heliotrope.island", processes(LOOP.name, island.pid)[0])[0],
+            lambda: processes("join --loop", processes(LOOP.name, island.pid)[0])[0],
             *in_soak([lambda: processes(LOOP.name, island.pid)[0]]),
         ):
             gone = host.count("is gone")
@@ -127,7 +127,7 @@ def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) 
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
         island = start(host, FORKED_PYTHON, LOOP)
         host.until("· validation loss")
-        exchange = processes("heliotrope.island", island.pid)[0]
+        exchange = processes("join --loop", island.pid)[0]
         host.process.kill()
         # By now the island has used up its steps and waits for the host.
         time.sleep(8)

@@ -47,7 +47,7 @@ def joined(
     job = {"model": model or {"architecture": "external"}, "outer": {}}
     preparation = json.dumps({"fingerprint": run.fingerprint.to_json()})
     fragments = (Fragment(end, tuple(tensors)),)
-    loop.prepare(Assignment("run", job, "attic", 0, 1, {}, "", preparation, base, False, fragments))
+    loop.prepare(Assignment("run", job, fragments, preparation, base))
     return loop, np.zeros(end, np.float32)
 
 

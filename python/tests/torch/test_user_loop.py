@@ -50,9 +50,7 @@ def prepared(
         "outer": {"innerSteps": 5, "rate": 0.7, "momentum": 0.9, **outer, "optimizer": "nesterov"},
     }
     fragments = (Fragment(end, tuple(tensors)),)
-    loop.prepare(
-        Assignment("run", job, "attic", 0, 1, {"kind": "private"}, "", "", None, True, fragments=fragments)
-    )
+    loop.prepare(Assignment("run", job, fragments))
     return loop, optimizer
 
 

@@ -8,6 +8,8 @@ import { siteFolder } from '../../util/state-folder.ts';
 import { readClock } from '../simulate/homes/site-clock.ts';
 import type { JoinOptions } from './options.ts';
 
+type HomeOptions = Pick<JoinOptions, 'site' | 'simulatedHome' | 'siteClock' | 'state'>;
+
 export interface IslandHome
   extends Pick<OpenSite, 'governor' | 'close'>,
     Partial<Pick<OpenSite, 'books' | 'onBytes' | 'onSession' | 'onReceipt' | 'linkCaps' | 'trainsOn'>> {
@@ -16,7 +18,7 @@ export interface IslandHome
 
 /** @returns undefined for an island without a home, or if `signal` aborts first */
 export async function openHome(
-  options: JoinOptions,
+  options: HomeOptions,
   environment: NodeJS.ProcessEnv,
   notify: Say,
   signal: AbortSignal,
@@ -30,7 +32,7 @@ export async function openHome(
 }
 
 async function open(
-  { site, simulatedHome, siteClock, state }: JoinOptions,
+  { site, simulatedHome, siteClock, state }: HomeOptions,
   environment: NodeJS.ProcessEnv,
   notify: Say,
 ): Promise<IslandHome | undefined> {

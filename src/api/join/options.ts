@@ -55,14 +55,18 @@ export const JOIN_DEFAULTS = { device: 'auto', dataCache: 4, reconnectTimeout: 3
 /** The island's name: from the options, else from the site file, else from the hostname. @throws HelioError HELIO-1006 */
 export function islandNameOf(options: JoinOptions): string {
   const name = options.name ?? (options.site === undefined ? defaultName(options) : readSiteFile(options.site).name);
-  if (!/^[a-z0-9][a-z0-9-]{0,62}$/.test(name)) {
-    throw new HelioError(
-      'HELIO-1006',
-      `--name ${name} is not a valid name for an island.`,
-      'Use up to 63 lower-case letters, digits and dashes.',
-    );
-  }
+  requireIslandName(name, `--name ${name}`);
   return name;
+}
+
+/** @param shown the name, as the error shows it @throws HelioError HELIO-1006 */
+export function requireIslandName(name: string, shown: string): void {
+  if (/^[a-z0-9][a-z0-9-]{0,62}$/.test(name)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `${shown} is not a valid name for an island.`,
+    'Use up to 63 lower-case letters, digits and dashes.',
+  );
 }
 
 /**
@@ -83,14 +87,16 @@ export function publicProfileOf(options: JoinOptions, ofSite: PublicProfile | un
 /** The hostname, with a suffix that distinguishes islands on one machine. A site gets the same name when it rejoins. */
 function defaultName({ data, state }: JoinOptions): string {
   const own = data === undefined ? process.pid : [state ?? [], data].flat().map((each) => path.resolve(each));
-  const host =
-    hostname()
-      .toLowerCase()
-      .replace(/[^a-z0-9]+/g, '-')
-      .replace(/^-+|-+$/g, '')
-      .slice(0, 40) || 'island';
-  return `${host}-${createHash('sha256').update(`${hostname()} ${own}`).digest('hex').slice(0, 4)}`;
+  return `${hostLabel()}-${createHash('sha256').update(`${hostname()} ${own}`).digest('hex').slice(0, 4)}`;
 }
+
+/** The hostname, as the first part of an island's name. */
+export const hostLabel = (): string =>
+  hostname()
+    .toLowerCase()
+    .replace(/[^a-z0-9]+/g, '-')
+    .replace(/^-+|-+$/g, '')
+    .slice(0, 40) || 'island';
 
 /** Says how to rejoin. A name that {@link defaultName} derives from the process ID differs at the next start. */
 export function stoppedNotice({ name, site, data }: JoinOptions, island: string): string {

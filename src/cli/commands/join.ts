@@ -3,6 +3,7 @@ import { Option } from 'commander';
 import { LAN_SEARCH_S } from '../../api/join/link.ts';
 import { islandNameOf, JOIN_DEFAULTS, type JoinOptions } from '../../api/join/options.ts';
 import { joinRun } from '../../api/join.ts';
+import { joinLoop } from '../../api/join-loop.ts';
 import { FINISH_LINE } from '../../energy/provider/last-upload.ts';
 import { type FoundRun, findRuns } from '../../exchange/net/lan/discovery.ts';
 import { writeLink } from '../../exchange/protocol/invitation.ts';
@@ -95,6 +96,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     .option('--no-compare', 'do not compare that model with one trained on the --data files alone')
     .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--service').hideHelp())
+    .addOption(new Option('--loop').hideHelp())
     .option('--quiet', 'print errors only')
     .option('--trace <file>', "write a trace of this island's activity, for ui.perfetto.dev")
     .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_NAME …) override it')
@@ -113,8 +115,21 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     .option('--max-up <rate>', 'upload bandwidth limit: 5Mbit/s; set limits by time of day in site.yaml', linkCap)
     .option('--max-down <rate>', 'download bandwidth limit: 20Mbit/s', linkCap)
     .option(...STREAMS_OPTION)
-    .hook('preAction', (_, self) => configure(self, process.env))
-    .action(async (link: string | undefined, options: JoinOptions) => finish(await join(link, options, context())));
+    .hook('preAction', (_, self) => (self.opts().loop === true ? undefined : configure(self, process.env)))
+    .action(async (link: string | undefined, { loop, ...options }: JoinOptions & { readonly loop?: boolean }) =>
+      finish(loop === true ? await serveLoop(context()) : await join(link, options, context())),
+    );
+}
+
+/** Is the island of the Python process that has started this one, and sends its options on standard input. */
+async function serveLoop({ environment }: CommandContext): Promise<number> {
+  // The training process handles stop signals, and then shuts this one down. Slurm signals both.
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGBREAK'] as const) process.on(signal, () => {});
+  await joinLoop({
+    ...{ input: process.stdin, output: process.stdout, environment },
+    notify: (island, sentence, code) => printNotice({ prefix: `${island}: `, sentence: sanitized(sentence), code }),
+  });
+  return 0;
 }
 
 /** Trains as one island until the run ends. Without an invitation, lists the runs on the local network. */

@@ -38,6 +38,8 @@ export interface LedgerAccess {
   };
   /** A cap from the command line. Caps stored in the ledger hold as well. */
   readonly maxEpsilon?: number | undefined;
+  /** Whether a training loop adds the noise of DP-SGD by itself, whatever the run's settings. */
+  readonly addsNoise?: boolean;
   /** Total ε of the queries that versions before 0.4.0 logged in `answered.jsonl`. */
   readonly earlierEpsilon?: number;
 }

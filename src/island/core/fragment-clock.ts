@@ -87,9 +87,9 @@ export const overlappedWork = (clock: FragmentClock, merged: number): UnmergedWo
 export const overlapStepsOf = ({ overlap }: FragmentClock, outer: Pick<OuterSettings, 'overlapSteps'>): number =>
   overlap?.steps ?? outer.overlapSteps;
 
-export const stepped = (clock: FragmentClock, tokens: number): FragmentClock => ({
+export const stepped = (clock: FragmentClock, tokens: number, steps = 1): FragmentClock => ({
   ...clock,
-  steps: clock.steps + 1,
+  steps: clock.steps + steps,
   tokens: clock.tokens + tokens,
 });
 

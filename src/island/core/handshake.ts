@@ -29,6 +29,7 @@ export type HelloFields = Pick<
   | 'fetchesResult'
   | 'upBitsPerS'
   | 'answers'
+  | 'loop'
 >;
 
 const NOT_IN_BROWSERS = [
@@ -61,6 +62,7 @@ export async function helloOf(
     oldest: OLDEST_PROTOCOL,
     capabilities: CAPABILITIES.filter(
       (name) =>
+        platform.loop?.supports(name) !== false &&
         (name !== 'files' || platform.data.kind === 'shared') &&
         (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
         ((name !== 'hand-over' && name !== 'ranges') || platform.data.kind !== 'own') &&

@@ -31,7 +31,7 @@ export function onChallenge(
 ): void {
   const { protocol, oldest = protocol, nonce, run, model, secure } = message;
   agreedVersion(OWN_VERSIONS, { protocol, oldest }, 'coordinator');
-  if (model === 'external') throw onlyPyTorch();
+  if (model === 'external' && turn.state.ownLoop === undefined) throw onlyPyTorch();
   if (run === undefined) throw malformedMessage('did not say which run it hosts');
   requireSameRun(turn.state, run);
   turn.effect({ kind: 'hello', nonce, run, ...(secure === true ? { secure } : {}) });
@@ -53,7 +53,8 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
   if (welcome.fragments.some((fragment) => fragment >= countFragments(outer)))
     throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${countFragments(outer)}`);
   const { thriftyCodecs } = welcome.manifest;
-  const budgeted = welcome.job.inner?.differentialPrivacy === undefined ? {} : ({ isBudgeted: true } as const);
+  const addsNoise = turn.state.ownLoop?.addsNoise === true || welcome.job.inner?.differentialPrivacy !== undefined;
+  const budgeted = addsNoise ? ({ isBudgeted: true } as const) : {};
   turn.update({
     work: { run: welcome.run, outer, ...budgeted, ...(thriftyCodecs === undefined ? {} : { thriftyCodecs }) },
     awaited: { welcome, preparation: !prepared, base: !prepared && withBase, fragments: welcome.fragments },

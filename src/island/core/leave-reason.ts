@@ -19,4 +19,5 @@ const KINDS: ReadonlyMap<string, string> = new Map([
   ['HELIO-2002', 'its training diverged'],
   ['HELIO-2', 'its training engine failed'],
   ['HELIO-3', 'its disk could not be used'],
+  ['HELIO-5', 'one of its processes hung or exited'],
 ]);

@@ -18,6 +18,7 @@ import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
 import type { NoticeCode } from '../../util/notices.ts';
 import type { Terms } from './contract.ts';
 import type { PausedStore } from './paused-store.ts';
+import type { TrainingLoop } from './training-loop.ts';
 
 /** Everything that an island session needs from the platform it runs on (Node or a browser). */
 
@@ -76,6 +77,8 @@ export interface IslandPlatform {
   review?(preview: RunPreview): Promise<void>;
   /** After the review: gets what it can of the base without the host. @throws HelioError if the disk cannot hold it */
   fetchBase?(offer: BaseOffer): Promise<void>;
+  /** Set if a training loop in another process takes the steps. */
+  readonly loop?: TrainingLoop | undefined;
   /** The island's type. The coordinator gives a browser tab a longer heartbeat timeout than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
@@ -194,8 +197,31 @@ export type Incoming =
 /** An update whose slices resolve as they are encoded. */
 export interface SlicedUpdate {
   readonly header: UploadBegin;
-  readonly slices: readonly Promise<{ readonly payload: Uint8Array; readonly hash: string }>[];
+  readonly slices: readonly Promise<EncodedSlice>[];
   readonly signature: Promise<string>;
+}
+
+export interface EncodedSlice {
+  readonly payload: Uint8Array | HeldSlice;
+  readonly hash: string;
+}
+
+/** A slice that a rank of a training loop holds, and transfers itself. */
+export interface HeldSlice {
+  /** In bytes. */
+  readonly length: number;
+  /** Makes one request. @returns why it failed, with the response's status or 0; null if it succeeded */
+  transfer(
+    location: SliceLocation,
+    signal: AbortSignal,
+  ): Promise<{ readonly status: number; readonly why: string } | null>;
+}
+
+export interface SliceLocation {
+  readonly origin: string;
+  readonly path: string;
+  /** The pinned certificate; null verifies against the system's CAs. */
+  readonly fingerprint: string | null;
 }
 
 export interface Span {

@@ -68,8 +68,9 @@ export function onEvent(turn: IslandTransition, event: IslandEvent): void {
       return handleQueued(turn);
     case 'stepped': {
       const { clocks, place, stepMs } = turn.state;
+      const { steps = 1, tokens } = event;
       const smooth = stepMs === 0 ? event.stepMs : 0.8 * stepMs + 0.2 * event.stepMs;
-      turn.update({ clocks: clocks.map((c) => stepped(c, event.tokens)), place: place + 1, stepMs: smooth });
+      turn.update({ clocks: clocks.map((c) => stepped(c, tokens, steps)), place: place + steps, stepMs: smooth });
       writeAll(turn);
       for (const feature of turn.features) feature.onStep?.(turn);
       return reportDue(turn);

@@ -21,6 +21,8 @@ export type InboundMessage = Exclude<CoordinatorMessage, { readonly kind: 'welco
 export interface IslandState {
   /** `joining`: in the handshake or downloading the run's state. `joined`: may send reports and updates. */
   readonly link: 'lost' | 'joining' | 'joined';
+  /** Set for a user's own training loop, which can train an external model. */
+  readonly ownLoop?: { readonly addsNoise: boolean };
   /** The run and its settings; null before the first welcome message. */
   readonly work: {
     readonly run: string;
@@ -99,7 +101,8 @@ export type IslandEvent =
   | { readonly kind: 'opened'; readonly content: Merged }
   /** The regional average for the round that started at `version` has been decoded. */
   | { readonly kind: 'met'; readonly fragment: number; readonly version: number }
-  | { readonly kind: 'stepped'; readonly tokens: number; readonly stepMs: number };
+  /** With `steps`, `tokens` is their total, and only the last of them can end a round. */
+  | { readonly kind: 'stepped'; readonly steps?: number; readonly tokens: number; readonly stepMs: number };
 
 /** Effects are performed sequentially, except those marked as running in the background. */
 export type IslandEffect =

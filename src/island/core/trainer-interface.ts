@@ -20,7 +20,7 @@ import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
  * The interface between a session and its trainer, which runs in a worker thread or a Web Worker. Here and in
  * {@link IslandExchange}, the caller releases the arrays on disk that it passes in or is returned (`util/floats.ts`).
  */
-export interface IslandTrainer extends Partial<StagingTrainer> {
+export interface IslandTrainer extends Partial<StagingTrainer>, Partial<GrantedTrainer> {
   /**
    * Opens the data, compiles the training step and loads the global parameters, one flat array per fragment.
    * @throws HelioError HELIO-4006 if the local model does not match the assignment's fragments
@@ -63,8 +63,11 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
   evaluate(part: number, of: number): Promise<Evaluation | null>;
   /** A federation site's totals for the global parameters on its held-out data; null if it must not report any. */
   siteMetrics?(): Promise<SiteMetrics | null>;
-  /** Saves a local checkpoint. The buffers of `exchange` are transferred, so the caller must not reuse them. */
-  save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
+  /**
+   * Saves a local checkpoint. The buffers of `exchange` are transferred, so the caller must not reuse them.
+   * @param checkpoint null if a training loop has asked for the state
+   */
+  save(checkpoint: string | null, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
   /**
    * Restores the named or latest local checkpoint: fully if the global fragments are unchanged, otherwise only its
    * optimizer state, with null clocks.
@@ -106,6 +109,32 @@ export interface StagingTrainer {
   takeStaged(fragment: number, id: number, kept: StagedProgress, place: number): Promise<void>;
   /** Resolves when the last checkpoint is on disk. */
   saved(): Promise<void>;
+}
+
+/** The methods of an {@link IslandTrainer} that is granted several steps at once, so that a step costs no message. */
+export interface GrantedTrainer {
+  /** Resolves when the loop has taken the steps, or after the current one if it is interrupted. */
+  train(grant: StepGrant): Promise<TakenSteps>;
+  interrupt(): void;
+}
+
+export interface StepGrant {
+  readonly steps: number;
+  /** The position in the schedule, before the first of them. */
+  readonly place: number;
+  readonly dataLead: number;
+  readonly assigned: RangePosition | undefined;
+}
+
+/** `tokens` is the total of all steps. The loss and gradient norm are the latest. */
+export interface TakenSteps extends IslandStep {
+  readonly steps: number;
+  readonly skippedSteps: number;
+  readonly computeMs: number;
+  /** The tokens that count toward the update's weight. */
+  readonly countedTokens: number;
+  /** Whether the loop wants the island's state for its own checkpoint. */
+  readonly saves: boolean;
 }
 
 export type StagedProgress =

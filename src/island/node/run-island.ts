@@ -17,6 +17,7 @@ import { FloatFiles, spillBytes } from '../../util/float-files.ts';
 import type { Say } from '../../util/notices.ts';
 import { keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
 import { totalCpuS, totalPeakMemoryBytes } from '../../util/process-usage.ts';
+import type { Thread } from '../../util/remote-calls.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../core/contract.ts';
 import { readWelcome } from '../core/handshake.ts';
@@ -40,6 +41,7 @@ import type { Route } from '../transport/route-search.ts';
 import { SliceSession } from '../transport/slice-session.ts';
 import { deletePieceCache } from './data/piece-files.ts';
 import { PrivacyLedger } from './ledger/privacy-ledger.ts';
+import type { PythonLoop } from './loop/python-loop.ts';
 import { answerFiles } from './storage/answer-files.ts';
 import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
@@ -67,6 +69,8 @@ export interface NodeIslandOptions {
   readonly gpuMemoryBytes?: number | undefined;
   /** Default: the embedded engine. */
   readonly engine?: EngineChoice | undefined;
+  /** Set if a Python training loop takes the steps, in place of an engine. */
+  readonly loop?: PythonLoop | undefined;
   /** Called before a base model is downloaded. Returns the engine for this run, which replaces `engine`. */
   readonly review?: ((preview: RunPreview) => Promise<EngineChoice>) | undefined;
   readonly stateFolder: (run: string) => string;
@@ -107,7 +111,7 @@ export interface NodeIslandOptions {
   /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
   readonly listen?: number | undefined;
   readonly link?: IslandLink | undefined;
-  /** When aborted, the island leaves the run and exits. */
+  /** When aborted, the island leaves the run and exits. A reason that is a text goes to the host. */
   readonly signal: AbortSignal;
   /** Approved terms that the run must match. */
   readonly contract?: Terms | undefined;
@@ -148,6 +152,9 @@ const PAUSES_DOWNLOADS: readonly string[] = ['data-budget', 'paused-by-owner', '
 
 const THREAD_OPTIONS = { sharesFiles: true, maxYoungGenerationSizeMb: 12 } as const;
 
+/** A user's own loop needs neither an engine nor data from here. */
+const NO_THREAD: Thread = { call: async <T>() => undefined as T, end: async () => {} };
+
 /**
  * Runs an island on Node until the run ends. Without a connection, it finishes its round and waits.
  * @throws HelioError HELIO-4002 if the coordinator stays unreachable, or any other fatal error
@@ -165,7 +172,10 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const onNotice = newsReader(options.log, (report) => {
     engineReport = report;
   });
-  const engine = new ThreadClient(new URL('./trainer-thread', import.meta.url), 'training', onNotice, THREAD_OPTIONS);
+  const { loop } = options;
+  const engine = loop?.hasOwnModel
+    ? NO_THREAD
+    : new ThreadClient(new URL('./trainer-thread', import.meta.url), 'training', onNotice, THREAD_OPTIONS);
   if (options.gpuMemoryBytes !== undefined) engine.call('useGpuMemory', [options.gpuMemoryBytes]).catch(() => {});
   const delivery: Delivery = {
     routes: options.routes,
@@ -217,10 +227,10 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       return engineReport;
     },
     get pyTorchDevice() {
-      return choice?.kind === 'pytorch' ? choice.device : undefined;
+      return choice?.kind === 'pytorch' ? choice.device : loop?.options.device;
     },
     async review(preview) {
-      if (options.review === undefined) return;
+      if (options.review === undefined) return loop?.review(preview.job);
       choice = await options.review(preview);
       await engine.call('useEngine', [choice]);
     },
@@ -242,14 +252,19 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     data: options.data.kind === 'own' ? { ...options.data, holdsOut: options.evaluates } : options.data,
     evaluates: options.evaluates && !isCapped,
     privacy,
-    answers: (run) => answerFiles(options.stateFolder(run)),
-    paused: (run) => new PausedFiles(options.stateFolder(run)),
+    loop,
+    // A loop has no step checks or hand-over, and checks its own memory.
+    ...(loop === undefined && {
+      answers: (run: string) => answerFiles(options.stateFolder(run)),
+      paused: (run: string) => new PausedFiles(options.stateFolder(run)),
+      requireMemory,
+    }),
     openedSums: options.openedSums,
     role: options.role,
     exchangesDirectly,
     // A site with private data sends its updates to the host alone, and its audit log records whole transfers.
     get exchangesSlices() {
-      return options.data.kind !== 'own' && slices.isUsable;
+      return (options.data.kind !== 'own' || loop !== undefined) && slices.isUsable;
     },
     fetchesResult: options.fetchResult !== undefined,
     place: options.place,
@@ -258,8 +273,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     rules: suspension ?? rules,
     books: options.books,
     onJob: options.onJob,
-    kind: 'process',
-    requireMemory,
+    kind: (loop?.options.ranks ?? 1) > 1 ? 'cluster' : 'process',
     get upBitsPerS() {
       return options.link?.up.share.bitsPerS ?? null;
     },
@@ -309,6 +323,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     onSilent: () => void engine.call('dropDataConnections', []).catch(() => {}),
     onWelcome(message) {
       options.onWelcome?.(message);
+      loop?.onWelcome(message);
       // The session reports an invalid message.
       minStoredBytes ??= orUndefined(() =>
         spillThreshold(readWelcome(message).welcome, options.routes, host.pyTorchDevice),
@@ -323,7 +338,8 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     slices,
   });
   const connection = over(own);
-  const session = new IslandSession(host, connection, trainer, exchange);
+  loop?.attach({ connection: own, slices, thread: loop.hasOwnModel ? undefined : engine });
+  const session = new IslandSession(host, connection, trainer, exchange, loop?.begin.bind(loop));
   started = session;
   const suspensionTimer = suspension && setInterval(() => void suspension.tick(), 1_000);
   void devices?.improved.then(() => suspension?.restart());
@@ -338,13 +354,14 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     obstacle: suspension?.obstacle,
   }));
   let ending: Ending | undefined;
-  const leave = (): void => session.leave('stopped by its owner');
+  const leave = (): void =>
+    session.leave(typeof options.signal.reason === 'string' ? options.signal.reason : 'stopped by its owner');
   options.signal.addEventListener('abort', leave);
   if (options.signal.aborted) leave();
   const allowSleep = keepAwakeWhile(() => session.isTraining && !host.rules?.rest, options.log);
   try {
     ending = await session.run();
-    const own = ending === 'finished' ? await trainer.keep() : null;
+    const own = ending === 'finished' && loop === undefined ? await trainer.keep() : null;
     if (own !== null)
       options.log(
         `personalized model (its last layer never left this machine): ${own} · heliotrope eval ${own} · heliotrope predict ${own} --data NEW_DATA`,

@@ -5,12 +5,13 @@ import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
 import type { Say } from '../../util/notices.ts';
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
-import type { IslandTrainer } from '../core/trainer-interface.ts';
+import type { GrantedTrainer, IslandTrainer } from '../core/trainer-interface.ts';
 import { LearnerTrainer } from '../trainer/learner-trainer.ts';
 import { LocalTrainer } from '../trainer/local-trainer.ts';
 import { answerAsTrainer } from '../trainer/remote-trainer.ts';
 import { RolloutTrainer } from '../trainer/rollout-trainer.ts';
 import { QuestionTrainer } from './federation/question-trainer.ts';
+import { BatchReader } from './loop/batch-reader.ts';
 import { collectGarbage, EngineHolder, type YieldFlag } from './suspension/engine-holder.ts';
 import { type Delivery, NodeTrainerPlatform } from './trainer/platform.ts';
 import type { TrainerNews } from './trainer-news.ts';
@@ -32,7 +33,9 @@ async function resume(device?: Provider): Promise<boolean> {
   collectGarbage();
   return false;
 }
-const chosen: Required<IslandTrainer> = {
+const batches = new BatchReader(platform);
+
+const chosen: Required<Omit<IslandTrainer, keyof GrantedTrainer>> = {
   prepare(assignment, fragments) {
     if (runKindOf(assignment.job).name === 'analytics') trainer = new QuestionTrainer(say);
     if (assignment.role === 'rollout') trainer = new RolloutTrainer(platform);
@@ -70,6 +73,10 @@ const chosen: Required<IslandTrainer> = {
 answerAsTrainer(
   port,
   Object.assign(chosen, {
+    openBatches: batches.open.bind(batches),
+    readBatch: batches.read.bind(batches),
+    expectBatches: batches.expect.bind(batches),
+    renewBatches: batches.renew.bind(batches),
     useDelivery: (delivery: Delivery) => platform.useDelivery(delivery),
     dropDataConnections: () => platform.dropDataConnections(),
     useGpuMemory: (bytes: number) => platform.useGpuMemory(bytes),

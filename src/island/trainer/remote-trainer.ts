@@ -75,7 +75,7 @@ export class RemoteTrainer implements IslandTrainer {
   siteMetrics(): Promise<SiteMetrics | null> {
     return this.#thread.call('siteMetrics', []);
   }
-  save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
+  save(checkpoint: string | null, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
     return this.#thread.call('save', [checkpoint, clocks, exchange], buffersOf(exchange));
   }
   restore(checkpoint: string | null, versions: readonly number[]): ReturnType<IslandTrainer['restore']> {
@@ -131,5 +131,6 @@ export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void 
     'stepInputs',
     'freeSteps',
     'dropDataConnections',
+    'readBatch',
   ]);
 }

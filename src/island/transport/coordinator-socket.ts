@@ -179,8 +179,8 @@ export class CoordinatorSocket {
       message: (data) => {
         if (this.#why !== undefined) return;
         try {
-          const item = typeof data === 'string' ? this.#onMessage(data) : this.#onFrame(data);
-          if (item !== undefined) inOrder.put(item);
+          const items = typeof data === 'string' ? this.#onMessage(data) : this.#onFrame(data);
+          for (const item of [items ?? []].flat()) inOrder.put(item);
         } catch (error) {
           failed(error);
         }
@@ -283,7 +283,7 @@ export class CoordinatorSocket {
     };
   }
 
-  #onMessage(text: string): Incoming | Promise<Incoming> | undefined {
+  #onMessage(text: string): Incoming | Promise<Incoming> | (Incoming | Promise<Incoming>)[] | undefined {
     const message = this.#channel.message(text, MAX_WELCOME_BYTES);
     if (message === undefined) return undefined;
     this.#track(message);
@@ -297,7 +297,10 @@ export class CoordinatorSocket {
     if (message.kind === 'download-slice') return void this.#slices?.onSlice(message);
     if (message.kind === 'download-begin') {
       const { content } = message;
-      return this.#slices?.begin(message).then((slices) => ({ kind: 'received', content, ...slices, sinceMs }));
+      const received = this.#slices
+        ?.begin(message)
+        .then((slices): Incoming => ({ kind: 'received', content, ...slices, sinceMs }));
+      return received && this.#options.slices?.holders ? [{ kind: 'told', message }, received] : received;
     }
     const instead = this.#extension?.told(message);
     if (instead === null) return undefined;
@@ -313,7 +316,7 @@ export class CoordinatorSocket {
       session,
       sliceElements,
       elements: fragmentsIn(manifest).map(({ elements }) => elements),
-      connections: Math.max(SLICE_CONNECTIONS, route.streams ?? 1),
+      connections: session.holders?.connections ?? Math.max(SLICE_CONNECTIONS, route.streams ?? 1),
       up,
       send: (message) => this.send(message),
       end: (why) => this.end(why),

@@ -9,7 +9,8 @@ import {
 } from '../../exchange/protocol/frame.ts';
 import type { LinkQuality } from '../../exchange/protocol/link-quality.ts';
 import { ListeningClock } from '../../exchange/protocol/listening-clock.ts';
-import type { IslandMessage } from '../../exchange/protocol/messages.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/messages.ts';
+import { MODEL_AWAITED } from '../../exchange/protocol/refusal.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { CoordinatorConnection, Incoming, SlicedUpdate } from '../core/platform.ts';
 import { type ConnectionOptions, CoordinatorSocket, type OpenWire } from './coordinator-socket.ts';
@@ -190,7 +191,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
             this.#deliver({ kind: 'connected' }, connection);
           },
           put: (item) => {
-            if (item.kind === 'told' && ['refused', 'stop'].includes(item.message.kind)) this.#isOver = true;
+            if (item.kind === 'told' && endsParticipation(item.message)) this.#isOver = true;
             if (item.kind === 'told' && item.message.kind === 'admitted') this.#admitted(route, isDetour);
             if (item.kind === 'lost') this.#partialDownloads = connection.beginnings;
             this.#deliver(item, connection);
@@ -271,6 +272,10 @@ export class ReconnectingConnection implements CoordinatorConnection {
     });
   }
 }
+
+/** A training loop answers one refusal by uploading its model, and then connects again. */
+const endsParticipation = (message: CoordinatorMessage): boolean =>
+  message.kind === 'stop' || (message.kind === 'refused' && message.code !== MODEL_AWAITED);
 
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {

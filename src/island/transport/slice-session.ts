@@ -1,18 +1,29 @@
 import type { SliceBounds } from '../../exchange/outer/slices.ts';
 import type { Content, Reception, Sink, Transfer } from '../../exchange/protocol/frame.ts';
 import { duration } from '../../util/format.ts';
+import type { HeldSlice } from '../core/platform.ts';
 import type { SlicedExchange } from '../core/trainer-interface.ts';
 
 /** A complete download. A merged fragment is with the codec, under the number `slices`. */
 export type AssembledSlices = Pick<Transfer, 'payload' | 'sink'> & { readonly slices?: number };
 
 /** Takes the verified slices of one download, in any order. */
-export interface SliceAssembly {
+export type SliceAssembly = {
   /** Whether an interrupted download has left this slice. */
   has(range: SliceBounds, hash: string): boolean;
-  add(range: SliceBounds, hash: string, payload: Uint8Array<ArrayBuffer>): void;
   finish(): AssembledSlices;
   abandon(): void;
+} & (
+  | { add(range: SliceBounds, hash: string, payload: Uint8Array<ArrayBuffer>): void }
+  /** Ranks fetch and verify the slices, once the session has seen `download-begin` and has prepared them. */
+  | { readonly isPrepared: Promise<void>; held(range: SliceBounds, hash: string): HeldSlice }
+);
+
+/** The ranks of a training loop, if they hold the slices. */
+export interface SliceHolders {
+  /** Parallel requests of all ranks, per direction. */
+  readonly connections: number;
+  assemble(content: Content & { readonly kind: 'merged' | 'global' }): SliceAssembly;
 }
 
 /** A partly downloaded model fragment, with the hash of each slice by its first value. */
@@ -39,6 +50,7 @@ export class SliceSession {
   #retryMs = RETRY_MS.first;
   #retryAtMs = 0;
   #merges = 0;
+  holders: SliceHolders | undefined;
 
   constructor(
     codec: Pick<SlicedExchange, 'takeSlice' | 'dropSlices'>,
@@ -83,6 +95,7 @@ export class SliceSession {
   }
 
   assemble(content: Content & { readonly kind: 'merged' | 'global' }, elements: number): SliceAssembly {
+    if (this.holders !== undefined) return this.holders.assemble(content);
     return content.kind === 'merged' ? this.#decode(content) : this.#store(content, elements);
   }
 

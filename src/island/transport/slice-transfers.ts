@@ -7,7 +7,7 @@ import type { CoordinatorMessage, IslandMessage } from '../../exchange/protocol/
 import { sliceHash, slicesHash } from '../../exchange/protocol/slices.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { SlicedUpdate } from '../core/platform.ts';
+import type { EncodedSlice, HeldSlice, SlicedUpdate } from '../core/platform.ts';
 import { LINK_OVER } from './extension.ts';
 import type { AssembledSlices, SliceAssembly, SliceSession } from './slice-session.ts';
 
@@ -17,8 +17,10 @@ type Told<K> = CoordinatorMessage & { readonly kind: K };
 export interface SliceRequests {
   /** The bytes sent and received so far. */
   readonly bytes: number;
-  put(url: string, payload: Uint8Array, up: SendScheduler | undefined, signal: AbortSignal): Promise<void>;
+  put(url: string, payload: EncodedSlice['payload'], up: SendScheduler | undefined, signal: AbortSignal): Promise<void>;
   get(url: string, bytes: number, signal: AbortSignal): Promise<Uint8Array<ArrayBuffer>>;
+  /** Like `get`, by the rank that holds the slice. */
+  getHeld(url: string, slice: HeldSlice, signal: AbortSignal): Promise<void>;
   close(): void;
 }
 
@@ -145,7 +147,7 @@ export class SliceTransfers {
     upload: OpenUpload,
     header: SlicedUpdate['header'],
     slice: number,
-    payload: Uint8Array,
+    payload: EncodedSlice['payload'],
     signal: AbortSignal,
   ): Promise<boolean> {
     const { requests, up, send } = this.#options;
@@ -157,6 +159,7 @@ export class SliceTransfers {
         await upload.busy.of(payload.length, () => requests.put(url, payload, up, signal));
         return true;
       } catch (error) {
+        if (error instanceof HelioError) throw error;
         const status = error instanceof SliceRefused ? error.status : undefined;
         if (status === GONE) this.#cancel(upload);
         if (signal.aborted) return false;
@@ -217,15 +220,20 @@ export class SliceTransfers {
   }
 
   async #fetch(download: OpenDownload, { download: id, slice, url, hash }: Told<'download-slice'>): Promise<void> {
-    const { send, session, measured } = this.#options;
+    const { requests, send, session, measured } = this.#options;
     const { assembly, bounds, codec, hashes, busy, done } = download;
     const range = bounds[slice]!;
-    if (!assembly.has(range, hash)) {
-      const bytes = encodedBytes(codec, range.end - range.begin);
-      const payload = await this.#lanes.down(() => this.#get(url, bytes, hash, busy));
-      if (payload === undefined || this.#closing.signal.aborted) return;
-      assembly.add(range, hash, payload);
-    }
+    const { signal } = this.#closing;
+    const bytes = encodedBytes(codec, range.end - range.begin);
+    const get = async (): Promise<void> => {
+      if ('held' in assembly) return busy.of(bytes, () => requests.getHeld(url, assembly.held(range, hash), signal));
+      const payload = await busy.of(bytes, () => requests.get(url, bytes, signal));
+      if ((await sliceHash(payload)) !== hash) throw new Error('a slice does not match its hash');
+      if (!signal.aborted) assembly.add(range, hash, payload);
+    };
+    if ('held' in assembly) await assembly.isPrepared;
+    if (!assembly.has(range, hash)) await this.#lanes.down(() => this.#retried(get));
+    if (signal.aborted) return;
     if (--download.missing > 0) return;
     this.#downloads.delete(id);
     send({ kind: 'download-end', download: id, bytes: busy.bytes, busyMs: busy.ms });
@@ -234,19 +242,16 @@ export class SliceTransfers {
     done.resolve({ ...assembly.finish(), hash: await slicesHash(bounds.map((_, each) => hashes.get(each)!)) });
   }
 
-  /** @returns undefined if the connection is over */
-  async #get(url: string, bytes: number, hash: string, busy: BusyTime): Promise<Uint8Array<ArrayBuffer> | undefined> {
-    const { signal } = this.#closing;
-    for (let attempt = 0; !signal.aborted; attempt++) {
+  /** Repeats a download until it succeeds or the connection is over. */
+  async #retried(get: () => Promise<void>): Promise<void> {
+    for (let attempt = 0; !this.#closing.signal.aborted; attempt++) {
       try {
-        const payload = await busy.of(bytes, () => this.#options.requests.get(url, bytes, signal));
-        if ((await sliceHash(payload)) !== hash) throw new Error('a slice does not match its hash');
-        return payload;
+        return await get();
       } catch (error) {
-        if (!(await this.#mayRetry('download', error, attempt))) break;
+        if (error instanceof HelioError) throw error;
+        if (!(await this.#mayRetry('download', error, attempt))) return;
       }
     }
-    return undefined;
   }
 
   /** Waits for the next attempt, or ends the connection. */

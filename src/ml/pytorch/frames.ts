@@ -1,5 +1,5 @@
 /**
- * Framing between Node and the Python engine (python/src/heliotrope/engine/channel.py): the byte lengths of the header
+ * Framing between Node and Python (python/src/heliotrope/frames.py): the byte lengths of the header
  * and the payload as little-endian uint32, a JSON header, then the payload.
  */
 

@@ -15,6 +15,7 @@ import type {
   TrainerState,
 } from '../training/trainer.ts';
 import type { HostBuffers, TrainingEngine } from '../training/training-engine.ts';
+import { batchFrame } from './batch-frame.ts';
 import { EngineChannel } from './engine-channel.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
@@ -366,20 +367,9 @@ export class PyTorchTrainer implements TrainingEngine {
     }
   }
 
-  /** Sends batches as one, whose rows Python splits as its memory and ranks require. */
   #withBatches(header: Frame['header'], batches: readonly Batch[]): Promise<Frame> {
-    const [{ input, shape, targets }] = batches as [Batch];
-    const parts = (['input', 'targets', 'weights'] as const).map((key) => batches.map((batch) => batch[key]));
-    const partBytes = parts.map((arrays) => arrays.reduce((sum, array) => sum + array.byteLength, 0));
-    const payload = new Uint8Array(partBytes.reduce((sum, bytes) => sum + bytes, 0));
-    let offset = 0;
-    for (const { buffer, byteOffset, byteLength } of parts.flat()) {
-      payload.set(new Uint8Array(buffer, byteOffset, byteLength), offset);
-      offset += byteLength;
-    }
-    const types = [input, targets].map((array) => (array instanceof Float32Array ? 'float32' : 'int64'));
-    const pairs = batches[0]!.pairs && batches.reduce((sum, batch) => sum + batch.pairs!, 0);
-    return this.#channel.request({ ...header, batch: { rowShape: shape.slice(1), types, partBytes, pairs } }, payload);
+    const frame = batchFrame(batches);
+    return this.#channel.request({ ...header, ...frame.header }, frame.payload);
   }
 
   /** Sources that read Python's current values. */

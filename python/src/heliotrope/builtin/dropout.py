@@ -11,8 +11,8 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from heliotrope.builtin.data.seeded_random import integers, random_words
 from heliotrope.builtin.models.layers import DROPOUT_PRIME, Dropout
+from heliotrope.builtin.seeded_random import integers, random_words
 
 # Steps whose random numbers are drawn together. Each generator is sequential, so numpy vectorizes across
 # them.

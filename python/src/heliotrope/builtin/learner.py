@@ -25,7 +25,7 @@ from torch import Tensor, nn
 from heliotrope import _platform
 from heliotrope._interruption import StepInterruptedError
 from heliotrope.builtin import devices
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.kernel_choice import Kernels
 from heliotrope.builtin.loss_scale import LossScale

@@ -1,10 +1,11 @@
-"""Connects the built-in trainer to the exchange process."""
+"""Connects the built-in trainer to the island."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -23,11 +24,9 @@ from heliotrope.builtin.checkpoints import (
 from heliotrope.builtin.devices import device_name
 from heliotrope.builtin.preflight import check_job
 from heliotrope.builtin.trainer import BuiltinTrainer
-from heliotrope.errors import HelioError
-from heliotrope.island.calls import Evaluation
-from heliotrope.island.clocks import Clock, RoundRanges, Work
-from heliotrope.island.shared_memory import Floats
-from heliotrope.protocol.ranges import join_ranges
+from heliotrope.floats import Floats
+from heliotrope.frames import Frame
+from heliotrope.island.calls import Clock, Evaluation, Restored
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.ranks import Ranks
 
@@ -38,12 +37,9 @@ class Machine:
 
     device: torch.device
     threads: int | None = None
-    # Local text to train on instead of the run's data.
-    data: Path | None = None
-    # See `Learner` for these three.
+    # See `Learner` for these two.
     compile: bool | None = None
     exact: bool = False
-    report: Callable[[str], None] = lambda _: None
 
 
 class BuiltinLoop(Loop):
@@ -62,27 +58,34 @@ class BuiltinLoop(Loop):
         assert self._trainer is not None
         return self._trainer
 
-    def count_examples(self) -> int | None:
-        return self.trainer.count_examples()
-
     def review(self, job: Mapping[str, Any]) -> None:
+        """Raise HelioError if the run's model cannot be built or fit. Called before it is downloaded."""
         check_job(job, self._machine.device, ranks=self._ranks.size)
 
-    def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
-        self.trainer.renew_data(base_url, data_offer)
+    def assign_steps(self, place: int, steps: Sequence[tuple[int, float]], rate_factor: float) -> None:
+        """See `BuiltinTrainer.assign_steps`."""
+        self._call("assign_steps", place, steps, rate_factor)
 
-    def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
+    def save(
+        self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...] | None
+    ) -> None:
         numbers = {name: each for name, each in self.trainer.state().items() if not torch.is_tensor(each)}
         about = {
             "run": self._run,
-            "clocks": json.dumps([asdict(clock) for clock in clocks]),
+            "clocks": json.dumps(clocks),
             "trainer": json.dumps(numbers),
         }
-        self._call("save", checkpoint, about, len(exchange), exchange=exchange)
+        self._call(
+            "save",
+            checkpoint,
+            about,
+            2 * len(clocks) if exchange is None else len(exchange),
+            exchange=exchange,
+        )
 
     def restore(
-        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
-    ) -> tuple[Clock, ...] | None:
+        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...] | None
+    ) -> Restored | None:
         """Restore everything if the global fragments are unchanged; otherwise only the optimizer state."""
         path = find_checkpoint(self._folder, checkpoint)
         if path is None:
@@ -91,56 +94,49 @@ class BuiltinLoop(Loop):
         try:
             if about["run"] != self._run:
                 return None
-            clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
+            clocks = tuple(json.loads(about["clocks"]))
+            has_moved = tuple(clock["version"] for clock in clocks) != versions
             numbers = json.loads(about["trainer"])
         except (KeyError, TypeError, ValueError) as error:
             raise damaged(path) from error
-        has_moved = tuple(clock.version for clock in clocks) != versions
         kinds = ("moment/",) if has_moved else ("moment/", "parameter/")
         names = [name for name in self._checkpointed() if name.startswith(kinds) and name in stored]
         self._call("load", path.name, numbers, names, exchange=exchange)
-        return None if has_moved else clocks
-
-    def close(self) -> None:
-        super().close()
-        if self._trainer is not None:
-            self._trainer.close()
+        return Restored(None if has_moved else clocks)
 
     def _opened(self, assignment: Assignment) -> tuple[nn.Module, dict[str, nn.Parameter]]:
         machine = self._machine
-        if assignment.job["model"]["architecture"] == "external":
-            raise _needs_user_loop()
         self._folder, self._run = assignment.state, assignment.run
         self._trainer = BuiltinTrainer(
             assignment,
+            self._request_batch,
             device=machine.device,
             threads=machine.threads,
-            own_data=machine.data,
             compile=machine.compile,
             ranks=self._group,
-            fingerprint=assignment.fingerprint,
             exact=machine.exact,
-            report=machine.report,
+            report=self._say,
         )
-        machine.report(f"using {device_name(machine.device)}: {self._trainer.learner.plan.describe()}")
+        self._say(f"using {device_name(machine.device)}: {self._trainer.learner.plan.describe()}")
         return self._trainer.model, self._trainer.parameters
 
     def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
         anchors = self.trainer.learner.anchors
         return [anchors[name]] if name in anchors else ()
 
-    def _own_parameters(self) -> dict[str, nn.Parameter]:
-        raise _needs_user_loop()
-
     def _measured(self, part: int, of: int) -> Evaluation:
         return self.trainer.evaluate(part, of)
 
-    def _go_to(self, place: int, data_lead: int) -> int:
-        self.trainer.go_to(place, data_lead)
-        return place
+    def _assign_steps(self, place: int, steps: Sequence[tuple[int, float]], rate_factor: float) -> None:
+        self.trainer.assign_steps(place, steps, rate_factor)
 
-    def _follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
-        self.trainer.follow_ranges(assigned, steps, place)
+    def _request_batch(self, part: str, number: int) -> Future[Frame]:
+        assert self._process is not None
+        return self._process.request_batch(part, number)
+
+    def _say(self, sentence: str) -> None:
+        if self._process is not None:
+            self._process.say(sentence)
 
     def _checkpointed(self) -> dict[str, torch.Tensor]:
         """The tensors of a checkpoint."""
@@ -168,27 +164,6 @@ class BuiltinLoop(Loop):
         tensors = self._checkpointed()
         wanted = {each: tensors[each] for each in names}
         load_checkpoint(self._folder / name, wanted, self._codec_state(exchange), self._ranks)
-
-
-def _needs_user_loop() -> HelioError:
-    return HelioError(
-        "HELIO-4006",
-        "This run trains a user-defined model (architecture: external), which the built-in trainer cannot "
-        "build.",
-        "Join it from your own training loop: `with heliotrope.join(link, model, optimizer):`.",
-    )
-
-
-def _clock(fields: Mapping[str, Any]) -> Clock:
-    before, lease = fields["handed_in"], fields.get("lease")
-    return Clock(
-        **{
-            **fields,
-            "handed_in": None if before is None else Work(**before),
-            "held_since_s": None,
-            "lease": lease and RoundRanges(**{**lease, "ranges": join_ranges(lease["ranges"])}),
-        }
-    )
 
 
 class ReportedTokens:

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor, nn
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.data.batches import Batch, Numbers
+from heliotrope.builtin.batch import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.kernels.eight_bit import EIGHT_BIT, PRODUCTS
 from heliotrope.builtin.losses import TASK_LOSSES, chunked_cross_entropy, loss_of

@@ -15,7 +15,7 @@ import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.micro_batches import Divider, MicroBatch

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass
-from pathlib import Path
 
 import torch
 
 from heliotrope.builtin.devices import RANK_TIMEOUT_S, join_ranks, select_device
 from heliotrope.builtin.loop import BuiltinLoop, Machine, ReportedTokens
 from heliotrope.island.calls import Options
-from heliotrope.island.naming import IslandName, state_folder
-from heliotrope.privacy.data_sets import identify_data
 from heliotrope.torch.island import Island, Parts
 from heliotrope.torch.ranks import Ranks
 
@@ -27,9 +23,9 @@ class Request:
     name: str | None = None
     device: str | None = None
     threads: int | None = None
-    data: Path | None = None
-    site: Path | None = None
-    state: Path | None = None
+    data: str | None = None
+    site: str | None = None
+    state: str | None = None
     reconnect_timeout_s: float = 3600.0
     evaluates: bool = True
     allows_unmasked: bool = False
@@ -47,33 +43,25 @@ def run_island(request: Request) -> str:
     device = select_device(request.device)
     group = join_ranks(device)
     ranks = Ranks(RANK_TIMEOUT_S)
-    folder = state_folder(request.state)
-    name = IslandName(request.name if ranks.is_first else "rank", folder)
-
-    def report(sentence: str) -> None:
-        if ranks.is_first and not request.quiet:
-            print(f"{name.text}: {sentence}", file=sys.stderr, flush=True)
-
-    machine = Machine(device, request.threads, request.data, request.compile, request.exact, report)
-    loop = BuiltinLoop(ranks, group, machine)
+    loop = BuiltinLoop(ranks, group, Machine(device, request.threads, request.compile, request.exact))
     options = Options(
         link=request.link,
-        name=name.text,
-        state=folder,
+        name=request.name,
+        state=request.state,
         evaluates=request.evaluates,
         threads=request.threads or torch.get_num_threads(),
         device=device.type,
-        host="process" if ranks.size == 1 else "cluster",
+        ranks=ranks.size,
         reconnect_timeout_s=request.reconnect_timeout_s,
         step_timeout_s=RANK_TIMEOUT_S,
         site=request.site,
         quiet=request.quiet,
-        data=identify_data(request.data) if request.data is not None and ranks.is_first else None,
+        data=request.data,
         allows_unmasked=request.allows_unmasked,
-        follows_ranges=request.data is None,
+        has_own_model=False,
     )
     counter = ReportedTokens()
-    with Island(Parts(options, name, loop, ranks, counter, ())) as island:
+    with Island(Parts(options, loop, ranks, counter, ())) as island:
         while not island.should_stop:
             # Keep polling: after a failover, the data arrive only once the trainer has the new host's token.
             if ranks.size == 1 and not loop.trainer.has_data(_DATA_WAIT_S):

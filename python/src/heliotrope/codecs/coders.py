@@ -16,7 +16,21 @@ from typing import Final
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, DENSE_CHUNK, Bytes, FloatArray, not_finite
+from heliotrope.errors import HelioError
+from heliotrope.floats import Bytes, Floats
+
+# Number of values that share one quantization scale.
+BLOCK: Final = 256
+# Values per chunk. Measured: smaller chunks add call overhead, larger ones miss the CPU cache.
+CHUNK: Final = 131_072
+
+
+def not_finite() -> HelioError:
+    return HelioError(
+        "HELIO-2002",
+        "The update contains a value that is not finite.",
+        "Training diverged: lower inner.learningRate.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,8 +39,8 @@ class Coder:
     bits: int
     # Whether each block has a scale.
     scaled: bool
-    encode: Callable[[FloatArray, int, FloatArray, Bytes, FloatArray], None]
-    decode: Callable[[Bytes, FloatArray, FloatArray], None]
+    encode: Callable[[Floats, int, Floats, Bytes, Floats], None]
+    decode: Callable[[Bytes, Floats, Floats], None]
 
 
 # Smallest normal float32. Smaller scales are flushed to zero.
@@ -35,10 +49,10 @@ _LARGEST_BF16: Final = float(np.uint32(0x7F7F0000).view(np.float32))
 # Values at or above this round to infinity in f16.
 _BEYOND_F16: Final = 65_520.0
 _INFINITY_BITS: Final = 0x7F800000
-_BLOCK_STARTS: Final = np.arange(0, DENSE_CHUNK, BLOCK)
+_BLOCK_STARTS: Final = np.arange(0, CHUNK, BLOCK)
 
 
-def _require_below(limit: float, numbers: FloatArray, spare: FloatArray) -> float:
+def _require_below(limit: float, numbers: Floats, spare: Floats) -> float:
     """Return the largest magnitude. Raises if it is not below `limit`, which also catches NaN."""
     largest = float(np.abs(numbers, out=spare).max())
     if not largest < limit:
@@ -46,21 +60,17 @@ def _require_below(limit: float, numbers: FloatArray, spare: FloatArray) -> floa
     return largest
 
 
-def _encode_f32(
-    numbers: FloatArray, _count: int, _scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_f32(numbers: Floats, _count: int, _scales: Floats, codes: Bytes, spare: Floats) -> None:
     _require_below(np.inf, numbers, spare[0])
     codes.view(np.float32)[...] = numbers.reshape(-1)
     spare[0] = numbers
 
 
-def _decode_f32(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
+def _decode_f32(codes: Bytes, _scales: Floats, numbers: Floats) -> None:
     numbers.reshape(-1)[...] = codes.view(np.float32)
 
 
-def _encode_f16(
-    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_f16(numbers: Floats, _count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     """Convert with integer arithmetic: numpy's cast is 20 times slower on small values such as updates."""
     _require_below(_BEYOND_F16, numbers, spare[0])
     magnitudes, bits, offsets = spare[0], spare[0].view(np.uint32), spare[1].view(np.uint32)
@@ -86,13 +96,11 @@ def _encode_f16(
 _HALVES: Final = np.arange(65_536, dtype=np.uint16).view(np.float16).astype(np.float32)
 
 
-def _decode_f16(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
+def _decode_f16(codes: Bytes, _scales: Floats, numbers: Floats) -> None:
     np.take(_HALVES, codes.view(np.uint16), out=numbers.reshape(-1), mode="clip")
 
 
-def _encode_bf16(
-    numbers: FloatArray, _count: int, _scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_bf16(numbers: Floats, _count: int, _scales: Floats, codes: Bytes, spare: Floats) -> None:
     if _require_below(np.inf, numbers, spare[0]) > _LARGEST_BF16:
         numbers = np.clip(numbers, -_LARGEST_BF16, _LARGEST_BF16)
     bits, rounded = numbers.view(np.uint32), spare[0].view(np.uint32)
@@ -106,13 +114,13 @@ def _encode_bf16(
     rounded <<= 16
 
 
-def _decode_bf16(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
+def _decode_bf16(codes: Bytes, _scales: Floats, numbers: Floats) -> None:
     bits = numbers.reshape(-1).view(np.uint32)
     bits[...] = codes.view(np.uint16)
     bits <<= 16
 
 
-def _divide(numbers: FloatArray, steps: int, scales: FloatArray, quotients: FloatArray) -> FloatArray:
+def _divide(numbers: Floats, steps: int, scales: Floats, quotients: Floats) -> Floats:
     """scales ← max / steps per block; quotients ← numbers · (1 / scale). Returns the scales as a column."""
     # Non-negative floats sort like their bit patterns (infinity and NaN last), and integers compare faster.
     magnitudes = np.abs(numbers, out=quotients).view(np.int32).reshape(-1)
@@ -133,9 +141,7 @@ def _divide(numbers: FloatArray, steps: int, scales: FloatArray, quotients: Floa
     return scale
 
 
-def _encode_int8(
-    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_int8(numbers: Floats, _count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     quotients = spare[0]
     scale = _divide(numbers, 127, scales, quotients)
     np.rint(quotients, out=quotients)
@@ -143,14 +149,12 @@ def _encode_int8(
     quotients *= scale
 
 
-def _decode_int8(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
+def _decode_int8(codes: Bytes, scales: Floats, numbers: Floats) -> None:
     numbers.reshape(-1)[...] = codes.view(np.int8)
     numbers *= scales[:, None]
 
 
-def _encode_int4(
-    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_int4(numbers: Floats, _count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     quotients = spare[0]
     scale = _divide(numbers, 7, scales, quotients)
     np.rint(quotients, out=quotients)
@@ -160,7 +164,7 @@ def _encode_int4(
     quotients *= scale
 
 
-def _decode_int4(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
+def _decode_int4(codes: Bytes, scales: Floats, numbers: Floats) -> None:
     # Spreading the nibbles over bytes is faster than a lookup table.
     pairs = codes.astype(np.uint16)
     # NumPy multiplies faster than it shifts.
@@ -174,9 +178,7 @@ def _decode_int4(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
     _decode_int8(chosen.view(np.uint8), scales, numbers)
 
 
-def _encode_e3m0(
-    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_e3m0(numbers: Floats, _count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     _divide(numbers, 1, scales, spare[0])
     # Only the sign, exponent and top mantissa bit matter. All are in the upper 16 bits.
     bits = spare[0].view(np.uint32)
@@ -208,9 +210,7 @@ def _pack_nibbles(codes: Bytes, packed: Bytes) -> None:
     packed[...] = pairs
 
 
-def _mean_scales(
-    numbers: FloatArray, count: int, factor: float, scales: FloatArray, spare: FloatArray
-) -> FloatArray:
+def _mean_scales(numbers: Floats, count: int, factor: float, scales: Floats, spare: Floats) -> Floats:
     """scales ← factor · mean magnitude per block. Returns the scales as a column."""
     magnitudes = np.abs(numbers, out=spare[0])
     # The protocol fixes the summation order: four interleaved sums, each from first to last. Transposing
@@ -226,9 +226,7 @@ def _mean_scales(
     return scales[:, None]
 
 
-def _encode_int2(
-    numbers: FloatArray, count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_int2(numbers: Floats, count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     twice = 2 * _mean_scales(numbers, count, 0.625, scales, spare)
     chosen = (numbers >= 0).view(np.uint8)
     chosen += (numbers >= -twice).view(np.uint8)
@@ -242,9 +240,7 @@ def _encode_int2(
     _decode_int2(codes, scales, spare[0])
 
 
-def _encode_sign(
-    numbers: FloatArray, count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
-) -> None:
+def _encode_sign(numbers: Floats, count: int, scales: Floats, codes: Bytes, spare: Floats) -> None:
     scale = _mean_scales(numbers, count, 1, scales, spare)
     negative = numbers < 0
     negative[scale[:, 0] == 0] = False
@@ -252,13 +248,13 @@ def _encode_sign(
     _decode_sign(codes, scales, spare[0])
 
 
-def _levels(*levels: float) -> Callable[[Bytes, FloatArray, FloatArray], None]:
+def _levels(*levels: float) -> Callable[[Bytes, Floats, Floats], None]:
     """Build a decoder that maps codes to `levels` times the scale, with one table lookup per byte."""
     bits = len(levels).bit_length() - 1
     places = np.arange(0, 8, bits)
     table = np.array(levels, np.float32)[(np.arange(256)[:, None] >> places) & (len(levels) - 1)]
 
-    def decode(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
+    def decode(codes: Bytes, scales: Floats, numbers: Floats) -> None:
         # No index is out of range. `clip` only lets numpy write to `out` without a copy.
         np.take(table, codes, axis=0, out=numbers.reshape(-1, len(places)), mode="clip")
         numbers *= scales[:, None]

@@ -1,24 +1,19 @@
-"""The connection to the Node process. `src/ml/pytorch/frames.ts` describes the frames."""
+"""The connection to the Node process."""
 
 from __future__ import annotations
 
-import json
 import os
 import queue
 import socket
-import struct
 import threading
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
 
 from heliotrope import _interruption
 from heliotrope.engine.usage import usage
+from heliotrope.frames import Header, frame_head, read_frame
 
-_PREFIX = struct.Struct("<II")
 # Time without a request that counts as a pause.
 _PAUSE_S = 10
-
-Header = Mapping[str, Any]
 
 
 class Channel:
@@ -51,9 +46,9 @@ class Channel:
 
     def send(self, header: Header, payload: bytes | memoryview = b"") -> None:
         """Send a frame. Each one reports this process's resource usage."""
-        text = json.dumps({**header, "usage": usage()}).encode()
+        head = frame_head({**header, "usage": usage()}, len(payload))
         with self._sending:
-            self._socket.sendall(_PREFIX.pack(len(text), len(payload)) + text)
+            self._socket.sendall(head)
             if len(payload) > 0:
                 self._socket.sendall(payload)
 
@@ -64,8 +59,7 @@ class Channel:
     def _read_requests(self) -> None:
         try:
             while True:
-                header_bytes, payload_bytes = _PREFIX.unpack(self._read(_PREFIX.size))
-                request, payload = json.loads(self._read(header_bytes)), self._read(payload_bytes)
+                request, payload = read_frame(self._socket.recv_into)
                 if request.get("op") == "interrupt":
                     _interruption.requested.set()
                 elif request.get("isBackground"):
@@ -78,13 +72,3 @@ class Channel:
             self.on_close()
             # The main thread may be in a long kernel or a collective, where no exception would reach it.
             os._exit(0)
-
-    def _read(self, count: int) -> bytearray:
-        data = bytearray(count)
-        rest = memoryview(data)
-        while len(rest) > 0:
-            received = self._socket.recv_into(rest)
-            if received == 0:
-                raise ConnectionResetError
-            rest = rest[received:]
-        return data

@@ -17,11 +17,11 @@ from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
-from heliotrope.engine.channel import Header
 from heliotrope.engine.decoding import ContinuousBatch, GroupedBatch
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.streaming import streaming_for
 from heliotrope.engine.tensors import flat, require_same, slices
+from heliotrope.frames import Header
 
 # Shares of the device's free memory: for an unquantized base, and then for the KV cache and the logits.
 _BASE_SHARE, _BATCH_SHARE = 0.7, 0.5

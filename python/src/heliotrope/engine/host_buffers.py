@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 import torch
 from torch import Tensor
 
-from heliotrope.engine.channel import Header
 from heliotrope.engine.tensors import Extent, HeldRanges
+from heliotrope.frames import Header
 
 
 class HostBuffers:

@@ -23,12 +23,13 @@ from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
-from heliotrope.engine.channel import Channel, Header
+from heliotrope.engine.channel import Channel
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.remote_file import RemoteFile
 from heliotrope.engine.streaming import streaming_for
 from heliotrope.engine.tensors import flat, require_same, slices
 from heliotrope.errors import HelioError, explain_os_error
+from heliotrope.frames import Header
 
 # The weights' share of the free memory. The rest holds activations and the KV cache.
 _WEIGHT_SHARE = 0.75

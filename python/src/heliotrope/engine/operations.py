@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor
 
 from heliotrope._interruption import StepInterruptedError, check_in_backward
 from heliotrope.builtin import devices
 from heliotrope.builtin.base_storage import base_storage
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import batch_of
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.builtin.models.task_model import TaskModel
 from heliotrope.engine import policy
-from heliotrope.engine.channel import Header
 from heliotrope.engine.host_buffers import HostBuffers, bytes_of
 from heliotrope.engine.step_recorder import ShardedStepRecorder, StepRecorder
 from heliotrope.engine.tensors import HeldRanges, extent_of, flat, require_same, slices
 from heliotrope.engine.torchrun import STORE_VARIABLE
+from heliotrope.frames import Header
 
 Reply = tuple[Header, bytes | memoryview]
 
@@ -108,7 +106,7 @@ class Engine:
         if recorder is not None:
             recorder.begin(self.buffers.recycled(request["buffer"], recorder.elements, recorder.names))
         try:
-            result = self._learner.step(_batch_of(request["batch"], payload))
+            result = self._learner.step(batch_of(request["batch"], payload))
         except StepInterruptedError:
             if recorder is not None:
                 recorder.await_copy()
@@ -125,7 +123,7 @@ class Engine:
         self._learner.steps = request["step"]
         self._learner.reseed(request["seed"])
         try:
-            total = self._learner.clipped_gradient(_batch_of(request["batch"], payload), request["clip"])
+            total = self._learner.clipped_gradient(batch_of(request["batch"], payload), request["clip"])
         except StepInterruptedError:
             return {"interrupted": True}, b""
         return {}, bytes_of(total.cpu())
@@ -158,7 +156,7 @@ class Engine:
         return {"skipped": result.skipped}, b""
 
     def _on_evaluate(self, request: Header, payload: bytearray) -> Reply:
-        result = self._learner.evaluate([_batch_of(request["batch"], payload)])
+        result = self._learner.evaluate([batch_of(request["batch"], payload)])
         header = {"correct": result.correct, "base": base_storage(self._learner)}
         return header, struct.pack("d", result.loss_sum)
 
@@ -237,20 +235,6 @@ class Engine:
         if not payload:
             return torch.zeros(0, device=self._device)
         return torch.frombuffer(payload, dtype=torch.float32).to(self._device)
-
-
-def _batch_of(layout: Mapping[str, Any], payload: bytearray) -> Batch:
-    raw = np.frombuffer(payload, np.uint8)
-    parts = np.split(raw, np.cumsum(layout["partBytes"])[:-1])
-    # Copied, because a part need not be aligned in the payload.
-    types = [*layout["types"], "float32"]
-    inputs, targets, weights = (part.copy().view(kind) for part, kind in zip(parts, types, strict=True))
-    inputs = inputs.reshape(-1, *layout["rowShape"])
-    if inputs.dtype == np.int64:
-        return Batch(
-            inputs, targets.reshape(inputs.shape), weights.reshape(inputs.shape), layout.get("pairs")
-        )
-    return Batch(inputs, targets if targets.dtype == np.int64 else targets.reshape(len(inputs), -1), weights)
 
 
 def _describe(device: torch.device) -> tuple[str, int | None]:

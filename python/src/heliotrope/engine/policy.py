@@ -21,7 +21,7 @@ from heliotrope.builtin.micro_batches import MicroBatch
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.router_loss import with_router_loss
 from heliotrope.builtin.plan import Plan
-from heliotrope.engine.channel import Header
+from heliotrope.frames import Header
 
 
 def score(learner: Learner, request: Header, payload: Tensor) -> Tensor:

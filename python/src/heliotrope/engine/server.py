@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from heliotrope.engine.channel import Channel, Header
+from heliotrope.engine.channel import Channel
 from heliotrope.errors import HelioError
+from heliotrope.frames import Header
 
 if TYPE_CHECKING:
     from heliotrope.engine.host_buffers import HostBuffers

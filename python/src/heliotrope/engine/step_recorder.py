@@ -17,9 +17,9 @@ from torch import Tensor
 
 from heliotrope.builtin.plan import Plan
 from heliotrope.builtin.ranks import Ranks
-from heliotrope.engine.channel import Header
 from heliotrope.engine.tensors import HeldRanges, flat
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
+from heliotrope.frames import Header
 from heliotrope.protocol.hashes import PIECE_BYTES
 
 # Small tensors are joined up to this size, so that a copy needs few calls and little device memory.

@@ -12,8 +12,8 @@ import numpy as np
 from numpy.typing import NDArray
 from torch import Tensor
 
-from heliotrope.engine.channel import Header
 from heliotrope.errors import HelioError
+from heliotrope.frames import Header
 from heliotrope.torch.parameters import local_tensor, shard_of
 
 # The offset and length of each range of a reply's array that this rank sends (`src/ml/pytorch/shards.ts`).

@@ -18,11 +18,11 @@ from torch import Tensor
 
 from heliotrope import _interruption
 from heliotrope.builtin import devices
-from heliotrope.builtin.data.batches import Batch
+from heliotrope.builtin.batch import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.builtin.models.families import build_model
-from heliotrope.engine.channel import Header
 from heliotrope.errors import HelioError
+from heliotrope.frames import Header
 
 # The `initializer_range` of Llama and Qwen.
 _WEIGHT_STD = 0.02

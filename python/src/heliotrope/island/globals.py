@@ -6,21 +6,18 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 
 import numpy as np
-import numpy.typing as npt
 
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
 
 
 class GlobalArrays:
     def __init__(
         self,
         elements: Sequence[int],
-        new_array: Callable[[int], Floats],
         of_exchange: Callable[[int], Sequence[Floats]],
     ) -> None:
         """`of_exchange` returns the arrays of a fragment that the exchange still uses."""
         self._elements = elements
-        self._new_array = new_array
         self._of_exchange = of_exchange
         self._arrays: list[list[Floats]] = [[] for _ in elements]
         # Returned by `free`, and not yet passed to `set_newest` or `drop`.
@@ -40,17 +37,15 @@ class GlobalArrays:
         numbers = {id(array) for array in needed}
         array = next((each for each in self._arrays[fragment] if id(each) not in numbers), None)
         if array is None:
-            array = self._new_array(self._elements[fragment])
+            array = np.zeros(self._elements[fragment], np.float32)
             self._arrays[fragment].append(array)
         self._in_flight[fragment].append(array)
         return array
 
-    def begin(self, whole: Sequence[npt.NDArray[np.float32]] = ()) -> None:
-        """Allocate each fragment's first version, and copy these parameters to it, if any."""
+    def begin(self) -> None:
+        """Allocate each fragment's first version."""
         for fragment in range(len(self._elements)):
             array = self.free(fragment)
-            if whole:
-                np.copyto(array, whole[fragment])
             self.drop(fragment, array)
             self.newest.append(array)
             self.received.append(array)

@@ -5,13 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from heliotrope.codecs.coders import CODERS
-from heliotrope.island.clocks import Outer
-from heliotrope.island.transition import malformed
-from heliotrope.protocol.hashes import PIECE_BYTES
-from heliotrope.protocol.manifest import Fragment
-from heliotrope.protocol.slices import MAX_SLICES
-
 
 @dataclass(frozen=True, slots=True)
 class Slice:
@@ -71,18 +64,3 @@ class Partition:
 
     def owned(self, fragment: int, rank: int) -> list[Slice]:
         return [each for each in self.slices[fragment] if each.owner == rank]
-
-
-def partition_of(
-    layout: Sequence[Fragment], outer: Outer, slice_elements: int | None, ranks: int
-) -> Partition:
-    """Raises HELIO-4004 if the run cannot have slices of this size."""
-    elements = [fragment.elements for fragment in layout]
-    if slice_elements is not None:
-        # A fragment's hash is combined from its owners' pieces.
-        if 4 * slice_elements % PIECE_BYTES != 0 or max(elements) > MAX_SLICES * slice_elements:
-            raise malformed(f"asked for slices of {slice_elements} values")
-        has_statistics = any(tensor.statistic for fragment in layout for tensor in fragment.tensors)
-        if outer.masked or outer.up_codec not in CODERS or has_statistics:
-            raise malformed("asked for slices in a run that needs whole fragments")
-    return Partition(elements, slice_elements, ranks)

@@ -1,65 +1,43 @@
 """One rank's slices: their exchange state, and the threads that encode, transfer and decode them.
 
-Rank 0's owner runs in the exchange process, and every other rank's in its training process. The exchange
-process decides everything, and calls the methods through `owners.py`. Owners decode a merge as it streams,
-but the model gets it only when it is complete, so a lost connection never leaves half a merge.
+The island decides everything (`src/island/node/loop/owner-sync.ts`). Owners decode a merge as it streams, but
+the model gets it only when it is complete, so a lost connection never leaves half a merge.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal
+from typing import Any, Literal
 
 import numpy as np
 
-from heliotrope.codecs.codec import Bytes
-from heliotrope.codecs.numbers import encoded_bytes
-from heliotrope.connection.slice_client import Location, RequestFailure, SliceClient
+from heliotrope.codecs.numbers import decode, encode_parameters, encode_update, encoded_bytes
 from heliotrope.errors import HelioError
-from heliotrope.exchange import Decoder, Encoder, FragmentExchange
-from heliotrope.island.clocks import Outer
+from heliotrope.floats import Bytes, Floats
+from heliotrope.island.exchange import ExchangeState
 from heliotrope.island.globals import GlobalArrays
 from heliotrope.island.partition import Partition, Slice
-from heliotrope.island.shared_memory import Floats
-from heliotrope.island.state import Global
+from heliotrope.island.slice_client import Location, RequestFailure, SliceClient
 from heliotrope.protocol.hashes import piece_digests
-from heliotrope.protocol.manifest import Fragment
-from heliotrope.protocol.slices import MAX_SLICE_REQUESTS, slice_hash
-
-if TYPE_CHECKING:
-    from heliotrope.island.secure_aggregation import Hiding
+from heliotrope.protocol.manifest import fragments_in
 
 # NumPy holds the GIL between its calls, so further threads would only wait.
 _MAX_CODEC_THREADS = 8
-_MAX_CONNECTIONS = 8
 
 # The role of a received version: the next one after a merge, the latest, or the base after a reconnect.
-Commit = Literal["merged", "overtaken", "shown", "reset"]
-
-
-def connections_per_rank(ranks: int) -> int:
-    """In each direction. One TCP connection rarely fills a long link."""
-    return max(1, min(_MAX_CONNECTIONS, MAX_SLICE_REQUESTS // (2 * ranks)))
-
-
-@dataclass(frozen=True, slots=True)
-class Encoded:
-    """An encoded slice, which its owner keeps. `warning` is for the island's log."""
-
-    # Empty for a slice that travels in frames, which have another hash.
-    hash: str
-    warning: str | None = None
+Commit = Literal["merged", "shown", "reset"]
 
 
 @dataclass(slots=True)
 class _Update:
-    # None for a masked update, which has no codec state.
-    encoder: Encoder | None
-    base: Floats
+    codec: str
+    # The base, the residual and the next residual when the update began. None if parameters are sent.
+    delta: tuple[Floats, Floats, Floats] | None
     # The previous update's payloads, whose memory this one takes over slice by slice.
     reusable: dict[int, Bytes]
     payloads: dict[int, Bytes] = field(default_factory=dict)
@@ -70,12 +48,16 @@ class _Update:
 class _Version:
     """A global version that is being received. Training does not see it before `commit`."""
 
-    content: Global
-    decoder: Decoder
-    # Hashes of the slices of full parameters that have arrived, which an interrupted download keeps.
-    hashes: dict[int, str]
+    codec: str
+    # The version to which the payload is added. None if it holds parameters.
+    previous: Floats | None
+    into: Floats
     client: SliceClient = field(default_factory=SliceClient)
-    jobs: list[Future[int | RequestFailure]] = field(default_factory=list)
+    jobs: list[Future[RequestFailure | None]] = field(default_factory=list)
+
+    def decode(self, part: Slice, payload: Bytes) -> None:
+        previous = None if self.previous is None else self.previous[part.in_owner]
+        decode(self.codec, payload, previous, self.into[part.in_owner])
 
 
 class SliceOwner:
@@ -85,40 +67,51 @@ class SliceOwner:
     Call it from one thread. A method that returns a future works in the background.
     """
 
-    def __init__(
-        self, rank: int = 0, new_array: Callable[[int], Floats] = lambda size: np.zeros(size, np.float32)
-    ) -> None:
-        """`new_array` returns zeros."""
-        self._rank = rank
-        self._new_array = new_array
+    def __init__(self, rank: int = 0, ranks: int = 1) -> None:
+        self._rank, self._ranks = rank, ranks
         self._pools: tuple[ThreadPoolExecutor, ...] = ()
+        self._states: list[ExchangeState] = []
         self._updates: dict[int, _Update] = {}
         self._versions: dict[int, _Version] = {}
         # The latest snapshot of each fragment's local parameters.
         self.snapshots: list[Floats] = []
 
-    def begin(self, layout: Sequence[Fragment], outer: Outer, partition: Partition) -> None:
-        """Allocate the state. The parameters are undefined until each fragment has been reset."""
-        self._layout = layout
-        sizes = [partition.share(fragment, self._rank) for fragment in range(len(layout))]
-        # Only codecs that treat all values alike can be sliced, so a share needs no tensors.
-        shares = [
-            each if size == each.elements else Fragment(size, ())
-            for each, size in zip(layout, sizes, strict=True)
-        ]
-        exchange: FragmentExchange | None = None
-        self.arrays = GlobalArrays(sizes, self._new_array, lambda at: exchange.needed(at) if exchange else ())
+    def begin(
+        self,
+        tensors: Sequence[Mapping[str, Any]],
+        slice_elements: int,
+        sends_deltas: bool,
+        has_feedback: bool,
+        connections: int,
+    ) -> list[list[int]]:
+        """Allocate the state. The parameters are undefined until each fragment has been reset.
+
+        :returns: the owner of each slice of each fragment
+        """
+        self._layout = fragments_in(tensors)
+        self._sends_deltas, self._has_feedback = sends_deltas, has_feedback
+        partition = Partition([each.elements for each in self._layout], slice_elements, self._ranks)
+        self._slices = partition.slices
+        sizes = [partition.share(fragment, self._rank) for fragment in range(len(self._layout))]
+        self.arrays = GlobalArrays(sizes, lambda at: self._states[at].needed if self._states else ())
         self.arrays.begin()
-        self.exchange = exchange = FragmentExchange(
-            shares, outer.up_codec, outer.max_staleness, self.arrays.newest, outer.error_feedback, self._spare
-        )
-        self.snapshots = [self._new_array(size) for size in sizes]
-        threads, connections = _codec_threads(), connections_per_rank(len(partition.owners()))
+        self._states = [
+            ExchangeState(base, self._spare(fragment) if sends_deltas else np.zeros(0, np.float32))
+            for fragment, base in enumerate(self.arrays.newest)
+        ]
+        self.snapshots = [np.zeros(size, np.float32) for size in sizes]
+        threads = _codec_threads()
         self._cores = threading.Semaphore(threads)
         self._codecs = ThreadPoolExecutor(threads, "codecs")
         self._uploads = ThreadPoolExecutor(connections, "uploads")
         self._downloads = ThreadPoolExecutor(connections, "downloads")
         self._pools = self._codecs, self._uploads, self._downloads
+        return [[part.owner for part in parts] for parts in self._slices]
+
+    @property
+    def residuals(self) -> list[Floats]:
+        """As of the last merge. A checkpoint reads and writes them in place."""
+        return [state.residual for state in self._states]
 
     def close(self) -> None:
         for transfer in (*self._updates.values(), *self._versions.values()):
@@ -128,29 +121,30 @@ class SliceOwner:
 
     # Updates.
 
-    def begin_update(self, fragment: int, round: int, codec: str | None) -> None:
-        """Fix the base and residual of the next update. The previous one must be encoded.
-
-        :param codec: None for a masked update
-        """
+    def begin_update(self, fragment: int, round: int, codec: str) -> None:
+        """Fix the base and residual of the next update. The previous one must be encoded."""
         # After this, no request can send from the previous payloads.
         self.end_upload(fragment)
         reusable = self._updates.pop(fragment).payloads if fragment in self._updates else {}
-        own = self.snapshots[fragment]
-        encoder = None if codec is None else self.exchange.encoder(fragment, own, round, codec)
-        self._updates[fragment] = _Update(encoder, self.exchange.base(fragment), reusable)
+        state, delta = self._states[fragment], None
+        if self._sends_deltas:
+            # An abandoned update's array can be reused.
+            state.pending = None
+            state.pending = round, self._spare(fragment)
+            delta = state.base, state.residual, state.pending[1]
+        self._updates[fragment] = _Update(codec, delta, reusable)
 
-    def encode(self, part: Slice, place: int, hiding: Hiding | None, hashes: bool) -> Future[Encoded]:
-        """Encode a slice of the snapshot. Fails with HELIO-2002 if a value is not finite."""
-        return self._codecs.submit(self._encode, self._updates[part.fragment], part, place, hiding, hashes)
+    def encode(self, fragment: int, number: int, place: int, hashes: bool) -> Future[str | Bytes]:
+        """Encode a slice of the snapshot. Fails with HELIO-2002 if a value is not finite.
 
-    def take_payload(self, part: Slice) -> Bytes:
-        """An encoded slice, for a connection that needs whole fragments."""
-        return self._updates[part.fragment].payloads.pop(part.number)
+        :param hashes: keep the payload for :meth:`put`, and return its hash in its place
+        """
+        part = self._slices[fragment][number]
+        return self._codecs.submit(self._encode, self._updates[fragment], part, place, hashes)
 
-    def put(self, part: Slice, location: Location) -> Future[RequestFailure | None]:
-        update = self._updates[part.fragment]
-        return self._uploads.submit(update.client.put, location, update.payloads[part.number].data)
+    def put(self, fragment: int, number: int, location: Mapping[str, Any]) -> Future[RequestFailure | None]:
+        update = self._updates[fragment]
+        return self._uploads.submit(update.client.put, Location(**location), update.payloads[number].data)
 
     def end_upload(self, fragment: int) -> None:
         """Close an upload's connections. It can be resumed."""
@@ -160,25 +154,27 @@ class SliceOwner:
 
     # Global versions.
 
-    def begin_version(self, content: Global) -> None:
-        """Prepare to receive a version. The fragment's update must be encoded, and no checkpoint open."""
-        fragment, before = content.fragment, self._versions.get(content.fragment)
+    def begin_version(self, fragment: int, round: int, codec: str, is_delta: bool) -> None:
+        """Prepare to receive a version. The fragment's update must be encoded, and no checkpoint open.
+
+        The slices of an interrupted download stay in place.
+        """
+        state, before = self._states[fragment], self._versions.get(fragment)
         # This frees the array of the previous residual for the new version.
-        self.exchange.settle(fragment, content.round)
-        into = self.arrays.free(fragment) if before is None else before.decoder.into
-        hashes = before.hashes if before is not None and content.form == "parameters" else {}
-        decoder = self.exchange.decoder(fragment, content.form, content.codec, into)
-        self._versions[fragment] = _Version(content, decoder, hashes)
+        state.settle(round)
+        into = self.arrays.free(fragment) if before is None else before.into
+        previous = next(reversed(state.later.values()), state.base) if is_delta else None
+        self._versions[fragment] = _Version(codec, previous, into)
 
-    def decode(self, part: Slice, payload: Bytes) -> Future[None]:
-        version = self._versions[part.fragment]
-        version.hashes.pop(part.number, None)
-        return self._codecs.submit(version.decoder.decode, part.in_owner, payload.data)
+    def decode(self, fragment: int, number: int, payload: Bytes) -> Future[None]:
+        return self._codecs.submit(self._versions[fragment].decode, self._slices[fragment][number], payload)
 
-    def fetch(self, part: Slice, location: Location, hash_: str) -> Future[int | RequestFailure]:
-        """Download and decode a slice. The result is the number of bytes downloaded."""
-        version = self._versions[part.fragment]
-        version.jobs.append(self._downloads.submit(self._fetch, version, part, location, hash_))
+    def fetch(
+        self, fragment: int, number: int, location: Mapping[str, Any], hash_: str
+    ) -> Future[RequestFailure | None]:
+        """Download and decode a slice."""
+        version, part = self._versions[fragment], self._slices[fragment][number]
+        version.jobs.append(self._downloads.submit(self._fetch, version, part, Location(**location), hash_))
         return version.jobs[-1]
 
     def end_download(self, fragment: int) -> Future[None]:
@@ -191,16 +187,14 @@ class SliceOwner:
 
         return self._downloads.submit(drain)
 
-    def commit(self, fragment: int, how: Commit) -> None:
-        version = self._versions.pop(fragment)
-        content, parameters = version.content, version.decoder.into
+    def commit(self, fragment: int, version: int, how: Commit) -> None:
+        received, state = self._versions.pop(fragment), self._states[fragment]
+        received.client.close()
         if how == "reset":
-            self.exchange.reset(fragment, parameters, content.round)
-        elif how == "shown":
-            self.exchange.show(fragment, content.version, parameters, content.round)
+            state.base, state.later = received.into, {}
         else:
-            self.exchange.add(fragment, content.version, parameters, content.round)
-        (self.arrays.drop if how == "overtaken" else self.arrays.set_newest)(fragment, parameters)
+            state.later = {**(state.later if how == "merged" else {}), version: received.into}
+        self.arrays.set_newest(fragment, received.into)
         if how == "reset":
             self.applied(fragment)
 
@@ -209,83 +203,62 @@ class SliceOwner:
         self.arrays.set_received(fragment)
 
     def rebase(self, fragment: int, version: int) -> None:
-        self.exchange.rebase(fragment, version)
+        self._states[fragment].rebase(version)
 
-    def digests(self, part: Slice) -> Future[bytes]:
+    def digests(self, fragment: int, number: int) -> Future[bytes]:
         """The digests of the latest version's hash pieces."""
-        return self._codecs.submit(piece_digests, self.arrays.newest[part.fragment][part.in_owner].data)
+        part = self._slices[fragment][number]
+        return self._codecs.submit(piece_digests, self.arrays.newest[fragment][part.in_owner].data)
 
     def _spare(self, fragment: int) -> Floats:
-        """An array for the exchange, which from then on reports it as needed."""
+        """An array for the exchange state, which from then on reports it as needed."""
         array = self.arrays.free(fragment)
         self.arrays.drop(fragment, array)
         return array
 
-    def _encode(
-        self, update: _Update, part: Slice, place: int, hiding: Hiding | None, hashes: bool
-    ) -> Encoded:
-        own, warning = self.snapshots[part.fragment][part.in_owner], None
-        reusable = update.reusable.pop(part.number, None)
-        if hiding is not None:
-            delta = update.base[part.in_owner] - own
-            self._require_finite(delta, part, place)
-            warning = self._clamping(delta, part, hiding.range) if hiding.noise is None else None
-            payload = hiding.masked(delta).view(np.uint8)
-        else:
-            assert update.encoder is not None
-            try:
-                payload = update.encoder.encode(part.in_owner, reusable)
-            except HelioError:
-                self._require_finite(own, part, place)
-                raise
+    def _encode(self, update: _Update, part: Slice, place: int, hashes: bool) -> str | Bytes:
+        own, reusable = self.snapshots[part.fragment][part.in_owner], update.reusable.pop(part.number, None)
+        try:
+            if update.delta is None:
+                payload = encode_parameters(own, reusable)
+            else:
+                base, residual, left = (each[part.in_owner] for each in update.delta)
+                payload = encode_update(update.codec, own, base, residual, left, reusable)
+                if not self._has_feedback:
+                    left.fill(0)
+        except HelioError:
+            self._require_finite(own, part, place)
+            raise
+        if not hashes:
+            return payload
         update.payloads[part.number] = payload
-        return Encoded(slice_hash(payload.data) if hashes else "", warning)
+        return hashlib.sha256(payload.data).hexdigest()
 
-    def _fetch(self, version: _Version, part: Slice, location: Location, hash_: str) -> int | RequestFailure:
-        if version.hashes.get(part.number) == hash_:
-            return 0
-        version.hashes.pop(part.number, None)
-        is_whole = version.content.form == "parameters"
+    def _fetch(self, version: _Version, part: Slice, location: Location, hash_: str) -> RequestFailure | None:
         payload = (
-            version.decoder.into[part.in_owner].view(np.uint8)
-            if is_whole
-            else np.empty(encoded_bytes(version.content.codec, part.elements), np.uint8)
+            version.into[part.in_owner].view(np.uint8)
+            if version.previous is None
+            else np.empty(encoded_bytes(version.codec, part.elements), np.uint8)
         )
-        failure = version.client.get(location, payload.data)
-        if failure is not None:
+        if failure := version.client.get(location, payload.data):
             return failure
         with self._cores:
-            if slice_hash(payload.data) != hash_:
+            if hashlib.sha256(payload.data).hexdigest() != hash_:
                 return RequestFailure(0, "the slice does not match its hash")
-            version.decoder.decode(part.in_owner, payload.data)
-        if is_whole:
-            version.hashes[part.number] = hash_
-        return payload.size
+            version.decode(part, payload)
+        return None
 
     def _require_finite(self, values: Floats, part: Slice, place: int) -> None:
         is_finite = np.isfinite(values)
-        if not is_finite.all():
-            raise HelioError(
-                "HELIO-2002",
-                f"Training diverged: {self._name_at(part, int(is_finite.argmin()))} holds a number that is "
-                f"not finite, by step {place}.",
-                "Lower the learning rate, clip gradients, or skip steps whose gradient is not finite.",
-            )
-
-    def _clamping(self, delta: Floats, part: Slice, range_: float) -> str | None:
-        sizes = np.abs(delta)
-        count = np.count_nonzero(sizes > range_)
-        if count == 0:
-            return None
-        at = int(sizes.argmax())
-        return (
-            f"{count:,} values changed by more than {range_:g} in this round and were clipped, such as "
-            f"{self._name_at(part, at)} by {sizes[at]:.4g}: raise outer.secureAggregation.range"
+        if is_finite.all():
+            return
+        at, tensors = part.start + int(is_finite.argmin()), self._layout[part.fragment].tensors
+        name = next(tensor.name for tensor in reversed(tensors) if tensor.offset <= at)
+        raise HelioError(
+            "HELIO-2002",
+            f"Training diverged: {name} holds a number that is not finite, by step {place}.",
+            "Lower the learning rate, clip gradients, or skip steps whose gradient is not finite.",
         )
-
-    def _name_at(self, part: Slice, at: int) -> str:
-        tensors = self._layout[part.fragment].tensors
-        return next(tensor.name for tensor in reversed(tensors) if tensor.offset <= part.start + at)
 
 
 def _codec_threads() -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,9 +16,16 @@ from heliotrope import _platform
 from heliotrope.errors import HelioError
 
 _PACKAGE = Path(__file__).resolve().parents[1]
-# The program's folder and entry point: in a wheel (see hatch_build.py), and in a clone.
-_PLACES = ((_PACKAGE / "_app", "dist/cli/main.js"), (_PACKAGE.parent.parent.parent, "src/cli/main.ts"))
+# The program's folder and entry point: in a wheel (see hatch_build.py), in an installed program that has
+# added this package to Python's path, and in a clone.
+_AROUND = _PACKAGE.parent.parent.parent
+_PLACES = (
+    (_PACKAGE / "_app", "dist/cli/main.js"),
+    (_AROUND, "src/cli/main.ts" if (_AROUND / "tsconfig.json").is_file() else "dist/cli/main.js"),
+)
 _NODE = "node_modules/node/bin/node" + (".exe" if _platform.IS_WINDOWS else "")
+# As in package.json.
+_MIN_NODE = (26, 10)
 # As in the extras of pyproject.toml.
 _MIN_TORCH = (2, 9)
 _COMMANDS_WITH_PYTORCH = {"chat", "doctor", "eval", "join", "provide", "quickstart", "sample", "train"}
@@ -40,6 +48,33 @@ def find_program(purpose: str) -> list[str]:
     return words
 
 
+def find_island() -> list[str]:
+    """Like :func:`find_program`. An island needs no ONNX Runtime, and can use an installed Node.
+
+    :raises HelioError: HELIO-1006 if there is no Node to run it
+    """
+    if not os.environ.get("HELIOTROPE_COMMAND"):
+        for folder, entry in _PLACES:
+            if (folder / entry).is_file():
+                return _command(
+                    folder / _NODE if (folder / _NODE).is_file() else _installed_node(), folder / entry
+                )
+    return find_program("Joining a run")
+
+
+def _installed_node() -> Path:
+    node = shutil.which("node")
+    version = subprocess.run([node, "--version"], capture_output=True, text=True).stdout if node else ""
+    if node is not None and tuple(map(int, re.findall(r"\d+", version))) >= _MIN_NODE:
+        return Path(node)
+    found = f"{node} is {version.strip() or 'not working'}" if node else "there is no `node` on PATH"
+    raise HelioError(
+        "HELIO-1006",
+        f"Joining a run needs Node {_MIN_NODE[0]}.{_MIN_NODE[1]} or later on rank 0, but {found}.",
+        "Install the wheel for this platform, which includes Node, or Node itself: https://nodejs.org/download",
+    )
+
+
 def with_shipped_paths(text: str) -> str:
     """Makes the paths of manual pages and schemas absolute, because they are inside the package."""
 
@@ -52,9 +87,20 @@ def with_shipped_paths(text: str) -> str:
 
 def _own_program() -> list[str] | None:
     for folder, entry in _PLACES:
-        if (folder / entry).is_file() and (folder / _NODE).is_file():
-            return [str(folder / _NODE), "--disable-warning=ExperimentalWarning", str(folder / entry)]
+        if all((folder / name).exists() for name in (entry, _NODE, "node_modules/onnxruntime-node")):
+            return _command(folder / _NODE, folder / entry)
     return None
+
+
+def _command(node: Path, entry: Path) -> list[str]:
+    return [str(node), "--disable-warning=ExperimentalWarning", str(entry)]
+
+
+def node_environment() -> dict[str, str]:
+    """A run starts several processes, which would otherwise each compile the same files."""
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    cached = {"NODE_COMPILE_CACHE": os.path.join(cache, "heliotrope", "node")} if os.path.isabs(cache) else {}
+    return {**cached, **os.environ}
 
 
 def _hub_login(command: str) -> dict[str, str]:
@@ -75,11 +121,7 @@ def program_environment(command: str) -> dict[str, str]:
     The program falls back to its managed install if this PyTorch fails its self-test, as a CPU build does on
     a GPU. Prints what to install if `command` may need PyTorch, and this one is unusable.
     """
-    environment = {**os.environ, **_hub_login(command)}
-    # A run starts several processes, which would otherwise each compile the same files.
-    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    if os.path.isabs(cache):
-        environment.setdefault("NODE_COMPILE_CACHE", os.path.join(cache, "heliotrope", "node"))
+    environment = {**node_environment(), **_hub_login(command)}
     if "HELIOTROPE_PYTHON" in environment:
         return environment
     try:

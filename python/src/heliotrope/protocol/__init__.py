@@ -1,1 +1,1 @@
-"""The island–coordinator wire protocol (docs/reference/protocol.md). Start with `messages.py`."""
+"""The parts of the protocol that describe tensors. The island, in Node, speaks the protocol itself."""

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 import torch
 
+from heliotrope.floats import Floats
 from heliotrope.island.partition import Partition
-from heliotrope.island.shared_memory import Floats
 from heliotrope.torch.ranks import Ranks
 
 # An array's number (each fragment's residual, then each one's codec memory), an offset in it, and values.

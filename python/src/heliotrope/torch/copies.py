@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import torch
 
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
 
 
 class BackgroundCopies:

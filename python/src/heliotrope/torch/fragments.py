@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from heliotrope.errors import HelioError
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.copies import BackgroundCopies
 from heliotrope.torch.holdings import Holdings, TensorHoldings
@@ -176,7 +176,7 @@ class ModelFragments:
         share: float,
         moved_from: Values | None,
     ) -> None:
-        """θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from).
+        """θ ← share · θ + (1 − share) · global, or θ ← global + share · (θ − moved_from).
 
         Statistics are replaced: a difference added to a variance could make it negative."""
         origins = [] if moved_from is None else self._as_pieces(moved_from)
@@ -185,7 +185,7 @@ class ModelFragments:
             if piece.tensor.statistic or (moved_from is None and share == 0):
                 local.copy_(values)
             elif moved_from is not None:
-                local.sub_(origins[number][1].to(local.device)).add_(values.to(local.device))
+                local.sub_(origins[number][1].to(local.device)).mul_(share).add_(values.to(local.device))
             else:
                 local.mul_(share).add_(values.to(local.device), alpha=1 - share)
 

@@ -18,9 +18,7 @@ from torch.utils.hooks import RemovableHandle
 
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options, Work
-from heliotrope.island.naming import IslandName, state_folder
-from heliotrope.island.process import ExchangeProcess
-from heliotrope.privacy.data_sets import UNNAMED, identify_data
+from heliotrope.island.process import IslandProcess
 from heliotrope.torch.join_arguments import find_trained, require_data
 from heliotrope.torch.kept_merges import Moment
 from heliotrope.torch.loop import Loop
@@ -110,23 +108,20 @@ def join(
     private = None if privacy_engine is None else PrivateLoop(privacy_engine, given, model_state)
     require_data(data, examples)
     device = next(model.parameters(), torch.empty(0)).device.type
-    folder = state_folder(state)
-    # Only rank 0 uses the island's name. The other ranks belong to the same island.
-    island = IslandName(name if ranks.is_first else "rank", folder)
     options = Options(
         link=invitation,
-        name=island.text,
-        state=folder,
+        name=name,
+        state=None if state is None else os.fspath(state),
         evaluates=evaluate is not None,
         threads=torch.get_num_threads(),
         device=device,
-        host="process" if ranks.size == 1 else "cluster",
+        ranks=ranks.size,
         reconnect_timeout_s=reconnect_timeout_s,
         step_timeout_s=step_timeout_s,
-        site=None if site is None else Path(site),
+        site=None if site is None else os.fspath(site),
         quiet=quiet,
-        describes=True,
-        data=identify_data(Path(data)) if data is not None and ranks.is_first else UNNAMED,
+        has_own_model=True,
+        data=None if data is None else os.fspath(data),
         adds_noise=private is not None,
         requires_masking=require_secure_aggregation,
         allows_unmasked=allow_unmasked,
@@ -137,7 +132,7 @@ def join(
         if private is None
         else FixedCounter(private.examples_per_step())
     )
-    return Island(Parts(options, island, loop, ranks, counter, optimizers))
+    return Island(Parts(options, loop, ranks, counter, optimizers))
 
 
 class Counter(Protocol):
@@ -154,13 +149,12 @@ class Parts:
     """The components of an `Island`."""
 
     options: Options
-    name: IslandName
     loop: Loop
     ranks: Ranks
     counter: Counter
     # In stepping order. If empty, the loop must call `Island.step` itself.
     optimizers: Sequence[torch.optim.Optimizer]
-    process: ExchangeProcess | None = None
+    process: IslandProcess | None = None
 
 
 class Island:
@@ -430,7 +424,6 @@ class Island:
                 raise
         finally:
             parts.loop.close()
-            parts.name.release()
 
 
 def explain_errors() -> None:

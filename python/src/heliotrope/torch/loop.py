@@ -1,4 +1,4 @@
-"""Base class that implements the exchange process's `Trainer` calls across all ranks."""
+"""Base class that implements the island's calls across all ranks."""
 
 from __future__ import annotations
 
@@ -6,9 +6,7 @@ import atexit
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -17,19 +15,16 @@ from torch import nn
 from heliotrope import _platform
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.calls import Evaluation, HostWeights, Options, Origin, OwnerCall, RankFailed
-from heliotrope.island.clocks import Clock, RoundRanges
-from heliotrope.island.owners import answer
+from heliotrope.floats import Floats
+from heliotrope.island.background import answer
+from heliotrope.island.calls import BackgroundCall, Clock, Evaluation, NoisySteps, Options, Origin, Restored
 from heliotrope.island.partition import Partition
-from heliotrope.island.process import ExchangeProcess
-from heliotrope.island.shared_memory import Floats
+from heliotrope.island.process import IslandProcess
 from heliotrope.island.slice_owner import SliceOwner
-from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.codec_state import Part, parts_of
 from heliotrope.torch.copies import BackgroundCopies
 from heliotrope.torch.fragments import ModelFragments, Piece, Span
 from heliotrope.torch.holdings import Holdings, TensorHoldings
-from heliotrope.torch.model_file import write_model
 from heliotrope.torch.parameters import require_manifest
 from heliotrope.torch.rank_links import RankLinks
 from heliotrope.torch.ranks import Ranks
@@ -38,7 +33,8 @@ from heliotrope.torch.ranks import Ranks
 class Loop(ABC):
     """Rank 0 receives each call and broadcasts it to the others (:meth:`follow`).
 
-    A call's arrays are rank 0's slices. The other ranks use those of their own `SliceOwner`.
+    A call's arrays are whole fragments, flattened in manifest order, which only rank 0 has. Without them,
+    each rank uses the arrays of its `SliceOwner`.
     """
 
     def __init__(self, ranks: Ranks) -> None:
@@ -46,33 +42,40 @@ class Loop(ABC):
         self._copies: BackgroundCopies | None = None
         self._fragments: ModelFragments | None = None
         self._partition: Partition | None = None
-        self._owner = SliceOwner(ranks.rank)
+        self._owner = SliceOwner(ranks.rank, ranks.size)
+        self._process: IslandProcess | None = None
         self._links: RankLinks | None = None
         # The names of each fragment's tensors.
         self._names: list[list[str]] = []
 
-    def open(self, options: Options, waiting: Callable[[], None]) -> ExchangeProcess | None:
-        """Start the exchange process on rank 0, and connect it to the slice owners of the other ranks."""
+    def open(self, options: Options, waiting: Callable[[], None]) -> IslandProcess | None:
+        """Start the island on rank 0, and connect it to the slice owners of all ranks."""
         ranks, process = self._ranks, None
 
-        def forward(call: OwnerCall) -> None:
-            if links is not None:
-                links.send(call.rank, call)
+        def call_owner(rank: int, call: BackgroundCall) -> None:
+            if links is not None and rank > 0:
+                links.send(rank, call)
+            elif process is not None:
+                answer(self._owner, 0, call, process.reply)
 
         def received(message: Any) -> None:
             if process is not None:
-                process.send(message)
+                process.reply(message)
             elif links is not None:
-                answer(self._owner, message, partial(links.send, 0))
+                answer(self._owner, ranks.rank, message, partial(links.send, 0))
 
         def failed(error: HelioError) -> None:
             if process is not None:
-                process.send(RankFailed(error))
+                process.failed(error)
+
+        def start() -> None:
+            nonlocal process
+            if ranks.is_first:
+                self._process = process = IslandProcess(options, self, waiting, call_owner)
+                self.copies_beside_training(process.copied)
 
         links = RankLinks(ranks, received, failed) if ranks.size > 1 else None
-        if ranks.is_first:
-            process = ExchangeProcess(replace(options, ranks=ranks.size), self, waiting, forward)
-            self.copies_beside_training(process.copied)
+        ranks.together(start)
         if links is not None:
             self._links = links
             links.start()
@@ -127,69 +130,57 @@ class Loop(ABC):
         """On rank 0: send a keepalive, so that the other ranks do not time out."""
         self._ranks.told(("wait", ()))
 
-    # Calls that rank 0 receives (`heliotrope.island.calls.Trainer`).
+    def noisy_steps(self) -> list[NoisySteps]:
+        """Every DP-SGD step so far."""
+        return []
 
-    def write_model(self, file: Path) -> None:
-        self._tell("write_model", None)
-        self._execute("write_model", file)
-
-    def write_description(self, file: Path, weights: HostWeights, names: tuple[str, ...]) -> None:
-        self._tell("write_description", None, weights, names)
-        self._execute("write_description", file, weights, names)
+    # The island's calls, which rank 0 receives (`src/island/node/loop/loop-trainer.ts`).
 
     def prepare(self, assignment: Assignment) -> None:
+        """Set up for the run. Raises HELIO-4006 if the local model does not match the run's fragments."""
         self._call("prepare", assignment)
 
-    def assign_slices(self, partition: Partition) -> None:
-        self._call("assign_slices", partition)
+    def assign_slices(self, slice_elements: int | None) -> None:
+        """Deal the slices out to the ranks. Without slices, rank 0 has whole fragments."""
+        self._call("assign_slices", slice_elements)
 
-    def read(self, fragment: int, into: Floats) -> bool:
+    def read(self, fragment: int, into: Floats | None) -> bool:
+        """Copy a fragment's current parameters. Returns False if the copy is asynchronous."""
         return bool(self._call("read", fragment, into=into))
 
     def take(
         self,
         fragment: int,
-        parameters: Floats,
+        parameters: Floats | None,
         share: float,
         moved_from: Floats | None,
-        origin: Origin = "receipt",
+        origin: Origin | None = None,
     ) -> None:
-        self._call(
-            "take", fragment, share, None if moved_from is None else origin, arrays=(parameters, moved_from)
-        )
+        """Apply global parameters, and keep this `share` of the local ones or, with an `origin`, of the
+        change since then.
+        """
+        self._call("take", fragment, share, origin, arrays=(parameters, moved_from))
 
-    def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
+    def evaluate(self, parameters: tuple[Floats, ...] | None, part: int, of: int) -> Evaluation:
+        """Evaluate global parameters on one part of the held-out data, then restore the local parameters."""
         measured: Evaluation = self._call("evaluate", part, of, parameters=parameters)
         return measured
 
-    def go_to(self, place: int, data_lead: int = 0) -> int:
-        return int(self._call("go_to", place, data_lead))
-
-    def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
-        self._call("follow_ranges", assigned, steps, place)
-
-    def count_examples(self) -> int | None:
-        return None
-
-    def noisy_steps(self) -> list[NoisySteps]:
-        """Called only for loops that use DP-SGD (`Options.adds_noise`)."""
-        raise NotImplementedError
-
-    def review(self, job: Mapping[str, Any]) -> None:  # noqa: B027
-        """A loop that brings its own model has nothing to check."""
-
-    @abstractmethod
-    def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None: ...
-
     @abstractmethod
     def save(
-        self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]
-    ) -> None: ...
+        self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...] | None
+    ) -> None:
+        """Checkpoint the trainer's state, the fragment clocks and the codec state.
+
+        :param checkpoint: the run's name for the checkpoint; None if the user's loop requested it
+        :param exchange: each fragment's residual, then each one's codec memory
+        """
 
     @abstractmethod
     def restore(
-        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
-    ) -> tuple[Clock, ...] | None: ...
+        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...] | None
+    ) -> Restored | None:
+        """Load the named or latest local checkpoint, if there is one, and fill in the codec state."""
 
     def close(self) -> None:
         if self._copies is not None:
@@ -202,29 +193,8 @@ class Loop(ABC):
         """Return the model and its exchanged tensors by name."""
 
     @abstractmethod
-    def _own_parameters(self) -> dict[str, nn.Parameter]:
-        """The trainable parameters, before the run's assignment is known.
-
-        :raises HelioError: HELIO-4006 if this loop gets its model from the run
-        """
-
-    @abstractmethod
     def _measured(self, part: int, of: int) -> Evaluation:
         """Evaluate the current model on one part of the held-out data. A collective."""
-
-    @abstractmethod
-    def _go_to(self, place: int, data_lead: int) -> int: ...
-
-    def _follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
-        """Called only for loops that read the host's data (`Options.follows_ranges`)."""
-        raise NotImplementedError
-
-    def _write_model(self, file: Path | None) -> None:
-        write_model(self._own_parameters(), self._ranks, file)
-
-    def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
-        """Called only for loops with their own model (`Options.describes`)."""
-        raise NotImplementedError
 
     def _holdings_of(self, assignment: Assignment) -> Holdings:
         """This rank's tensors, once `_opened` has returned. All ranks call this together.
@@ -257,8 +227,9 @@ class Loop(ABC):
         self._names = [[tensor.name for tensor in each.tensors] for each in assignment.fragments]
         self._partition = Partition([each.elements for each in assignment.fragments])
 
-    def _assign_slices(self, partition: Partition) -> None:
-        self._partition = partition
+    def _assign_slices(self, slice_elements: int | None) -> None:
+        assert self._partition is not None
+        self._partition = Partition(self._partition.elements, slice_elements, self._ranks.size)
         # Joining gathers whole tensors, whose memory would stay resident beside the slices.
         _platform.trim_heap()
 
@@ -266,7 +237,7 @@ class Loop(ABC):
         self._before_read(fragment)
         self._holdings.refresh()
         if self._ranks.size == 1:
-            return self._of_model.read(fragment, into)
+            return self._of_model.read(fragment, self._owner.snapshots[fragment] if into is None else into)
         spans, arrays = self._spans(fragment, into, lambda: self._owner.snapshots)
         for wave in self._of_model.waves(spans):
             self._of_model.gather(wave, arrays)
@@ -352,12 +323,8 @@ class Loop(ABC):
         return spans, arrays
 
     def _codec_state(self, first: Sequence[Floats] | None) -> list[Part]:
-        """Views of this rank's codec state, which is `first` on rank 0."""
-        partition, rank = self._partition, self._ranks.rank
-        if first is None:
-            is_owner = partition is not None and rank in partition.owners()
-            first = self._owner.exchange.save().residuals if is_owner else ()
-        return parts_of(first, partition, rank)
+        """Views of this rank's codec state: `first`, or that of its slices."""
+        return parts_of(self._owner.residuals if first is None else first, self._partition, self._ranks.rank)
 
     @property
     def _of_model(self) -> ModelFragments:

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 
 from heliotrope.errors import HelioError, explain_os_error
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.description import Saved
 from heliotrope.torch.fragments import ModelFragments

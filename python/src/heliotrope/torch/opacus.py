@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from heliotrope.errors import HelioError
-from heliotrope.privacy.accountant import NoisySteps
+from heliotrope.island.calls import NoisySteps
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import is_opacus, listed
 
@@ -40,8 +40,8 @@ class PrivateLoop:
 
     def history(self) -> list[NoisySteps]:
         """Raises HELIO-2003 if the engine has counted no step, or one without noise."""
-        done = [NoisySteps(float(z), float(q), int(n)) for z, q, n in self._engine.accountant.history]
-        if not done or any(each.noise <= 0 for each in done):
+        done = [(float(z), float(q), int(n)) for z, q, n in self._engine.accountant.history]
+        if not done or any(noise <= 0 for noise, _, _ in done):
             raise HelioError(
                 "HELIO-2003",
                 "The accountant of privacy_engine has no steps, or steps without noise.",

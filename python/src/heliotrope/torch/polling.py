@@ -1,4 +1,4 @@
-"""Decides when an island's ranks poll the exchange process, and executes its calls on all of them."""
+"""Decides when an island's ranks poll it, and executes its calls on all of them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options, Work
-from heliotrope.island.process import ExchangeProcess
+from heliotrope.island.process import IslandProcess
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.ranks import Ranks
 
@@ -17,11 +17,11 @@ _MAX_SYNC_INTERVAL = 50
 
 
 class Poller:
-    """Starts the exchange process on rank 0. All ranks must make the same calls."""
+    """Starts the island on rank 0. All ranks must make the same calls."""
 
     def __init__(self, options: Options, loop: Loop, ranks: Ranks) -> None:
         self._loop, self._ranks = loop, ranks
-        self.process: ExchangeProcess | None = loop.open(options, self._wait)
+        self.process: IslandProcess | None = loop.open(options, self._wait)
         # How the run ended for this island; None while it continues.
         self.ending: str | None = None
         # Steps since the ranks last synchronized, and the interval until the next time.
@@ -51,7 +51,7 @@ class Poller:
     def poll(
         self, work: Work | None, *, saves: bool = False, timeout_s: float = math.inf, holds: bool = False
     ) -> bool:
-        """:meth:`ExchangeProcess.ask` on all ranks."""
+        """:meth:`IslandProcess.ask` on all ranks."""
         self._sync_interval = 1
         if self.process is None:
             word, argument = self._loop.follow()
@@ -62,7 +62,9 @@ class Poller:
             return word == "over" or bool(argument)
         error = None
         try:
-            can_continue = self.process.ask(work, saves=saves, timeout_s=timeout_s, holds=holds)
+            can_continue = self.process.ask(
+                work, noisy_steps=self._loop.noisy_steps, saves=saves, timeout_s=timeout_s, holds=holds
+            )
         except HelioError as raised:
             error, can_continue = raised, False
         self.ending = self.process.ending

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Any
 
 from heliotrope.assignment import Assignment
-from heliotrope.island.clocks import Clock
-from heliotrope.island.shared_memory import Floats
+from heliotrope.floats import Floats
+from heliotrope.island.calls import Clock, Restored
 from heliotrope.torch.codec_state import Part, fill, gather_whole
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.ranks import Ranks
@@ -77,25 +77,23 @@ class UserCheckpointLoop(Loop):
         arrays = gather_whole(parts, about["arrays"], ranks)
         return {"run": about["run"], "clocks": about["clocks"], "exchange": arrays} if ranks.is_first else {}
 
-    def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Collect state for the user's own checkpoint.
-
-        Checkpoints that the run requests store nothing here.
-        """
-        if checkpoint is None:
-            about = {"run": self._run, "clocks": [_plain(clock) for clock in clocks], "arrays": len(exchange)}
-            self._call("save", about, exchange=exchange)
+    def save(
+        self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...] | None
+    ) -> None:
+        """Collect state for the user's own checkpoint."""
+        about = {"run": self._run, "clocks": list(map(_plain, clocks)), "arrays": 2 * len(clocks)}
+        self._call("save", about, exchange=exchange)
 
     def restore(
-        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
-    ) -> tuple[Clock, ...] | None:
+        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...] | None
+    ) -> Restored | None:
         about = self._about
         is_of_run = about.get("run") == self._run
         self._call("restore", is_of_run, exchange=exchange)
         if not is_of_run:
             return None
-        clocks = tuple(Clock(**clock) for clock in about["clocks"])
-        return clocks if tuple(clock.version for clock in clocks) == versions else None
+        clocks = tuple(about["clocks"])
+        return Restored(clocks if tuple(clock["version"] for clock in clocks) == versions else None)
 
     def _prepare(self, assignment: Assignment) -> None:
         self._run = assignment.run
@@ -119,4 +117,4 @@ class UserCheckpointLoop(Loop):
 
 def _plain(clock: Clock) -> dict[str, int]:
     """The fields of a clock that survive a restart."""
-    return {"version": clock.version, "round": clock.round, "steps": clock.steps, "tokens": clock.tokens}
+    return {key: clock[key] for key in ("version", "round", "steps", "tokens")}

@@ -11,8 +11,7 @@ from torch import nn
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.calls import Evaluation, HostWeights
-from heliotrope.privacy.accountant import NoisySteps
+from heliotrope.island.calls import Evaluation, HostWeights, NoisySteps
 from heliotrope.torch.data_parallel import DataParallel
 from heliotrope.torch.description import Saved, describe
 from heliotrope.torch.holdings import Holdings, StoredHoldings
@@ -86,15 +85,23 @@ class UserLoop(UserCheckpointLoop):
         """With its wrappers."""
         return self._given[0]
 
-    def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
-        """Nothing to do: the user's loop loads its own data."""
-
     def count_examples(self) -> int | None:
         return self._examples
 
     def noisy_steps(self) -> list[NoisySteps]:
-        assert self._private is not None
-        return self._private.history()
+        return [] if self._private is None else self._private.history()
+
+    def write_description(self, file: Path, weights: HostWeights, names: tuple[str, ...]) -> None:
+        """Write a safetensors file with the model's description and the named tensors."""
+        self._tell("write_description", None, weights, names)
+        self._execute("write_description", file, weights, names)
+
+    def go_to(self, place: int) -> None:
+        """Called once, with the run's step when this island joins."""
+        self._call("go_to", place)
+
+    def _go_to(self, place: int) -> None:
+        self._first_place = place
 
     def entering(self) -> None:
         """Start the checks, before the island connects. A collective."""
@@ -138,11 +145,6 @@ class UserLoop(UserCheckpointLoop):
             if isinstance(optimizer, HookedStep):
                 optimizer.close()
 
-    def _write_model(self, file: Path | None) -> None:
-        held = self._state.in_run(self._own_parameters())
-        tensors = [Saved(name, name, each.tensor, converted=each) for name, each in held.items()]
-        write_described(None, tensors, file, self._ranks)
-
     def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
         if names and weights.is_protected and any(self._ranks.gathered(_has_stepped(self._optimizers))):
             raise HelioError(
@@ -163,7 +165,7 @@ class UserLoop(UserCheckpointLoop):
         self._description = None
         self._prefix = require_model_of_run(self._state, assignment)
         self._state.watch()
-        self.shard = assignment.shard_index, assignment.shard_count
+        self.shard = assignment.shard
         self._outer = assignment.job["outer"]
         self._proximal_mu = self._outer.get("proximal", 0.0)
         if self._proximal_mu > 0 and any(isinstance(each, HookedStep) for each in self._optimizers):
@@ -243,9 +245,6 @@ class UserLoop(UserCheckpointLoop):
                 for gradient, values, anchor in zip(gradients, self._held.values(name), anchors, strict=True):
                     gradient.add_(values - anchor, alpha=self._proximal_mu)
 
-    def _own_parameters(self) -> dict[str, nn.Parameter]:
-        return self._given[1]
-
     def _measured(self, part: int, of: int) -> Evaluation:
         assert self._measure is not None
         with torch.no_grad():
@@ -260,11 +259,6 @@ class UserLoop(UserCheckpointLoop):
                 "Return the summed loss and the number of tokens. Add a constant to negative log densities.",
             )
         return Evaluation(loss, tokens)
-
-    def _go_to(self, place: int, data_lead: int) -> int:
-        if self._first_place is None:
-            self._first_place = place
-        return place
 
 
 def _only_averages(outer: Mapping[str, Any]) -> bool:

@@ -8,9 +8,11 @@ import {
   hasReferenceSet,
   hasValidationData,
   holdsOutOwn,
+  maxTokensPerStep,
   sendsMetrics,
   sharesSteps,
   startsWarm,
+  tokensPerBatch,
   totalStepsOf,
 } from '../../../exchange/protocol/run-file/job.ts';
 import { isMixture, sourcesOf } from '../../../exchange/protocol/run-file/mixture.ts';
@@ -61,7 +63,7 @@ export function settingsOf(
     ...(elasticFineTune && { elasticFineTune }),
     steps: job.stop.steps,
     // A preference pair has two sequences.
-    tokensPerStep: tokensPerBatch(kind, job) * (job.dpo === undefined ? 1 : 2),
+    tokensPerStep: maxTokensPerStep(job),
     expectedIslands: kind.name === 'rl' ? kind.rl.learners : job.islands,
     ...(kind.name === 'rl' ? { rl: true } : {}),
     stop: job.stop,
@@ -166,20 +168,6 @@ const divergenceOf = (
 export const whyNoSpikeRecovery = (job: Job): string | undefined =>
   whyOff('spike-recovery', job, ['spike-recovery'])?.reason;
 
-/** Maximum tokens (or examples) per batch. A user's own loop has an unknown batch size, so its bound is generous. */
-function tokensPerBatch(kind: RunKind, job: Job): number {
-  switch (kind.name) {
-    case 'built-in':
-    case 'rl':
-      return job.batch * ('paths' in job.data ? job.context : 1);
-    case 'external':
-      return kind.tokensPerStep ?? 2 ** 24;
-    case 'analytics':
-      // A site reveals only that it has answered.
-      return 1;
-  }
-}
-
 /**
  * One validation part per island, with at least one batch each and at most MAX_PARTS in total. An island with its own
  * evaluation function evaluates all of its held-out data at once.
@@ -188,7 +176,7 @@ function evaluationParts(kind: RunKind, job: Job, heldOutTokens: number): number
   switch (kind.name) {
     case 'built-in': {
       if (!hasValidationData(job)) return 0;
-      const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(kind, job));
+      const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(job));
       // Each source of a mixture has the same number of parts (`run/data/mixture-validation.ts`).
       const sources = sourcesOf(job).length || 1;
       return sources * Math.max(1, Math.floor(Math.min(MAX_PARTS, job.islands, batches) / sources));

@@ -13,6 +13,24 @@ export function unitOf(job: Pick<Job, 'data' | 'model'>): Unit {
   return 'paths' in job.data ? 'tokens' : 'examples';
 }
 
+/** Maximum tokens (or examples) per batch. A user's own loop has an unknown batch size, so its bound is generous. */
+export function tokensPerBatch(job: Job): number {
+  const kind = runKindOf(job);
+  switch (kind.name) {
+    case 'built-in':
+    case 'rl':
+      return job.batch * ('paths' in job.data ? job.context : 1);
+    case 'external':
+      return kind.tokensPerStep ?? 2 ** 24;
+    case 'analytics':
+      // A site reveals only that it has answered.
+      return 1;
+  }
+}
+
+/** The most that one step counts toward an update's weight. */
+export const maxTokensPerStep = (job: Job): number => tokensPerBatch(job) * (job.dpo === undefined ? 1 : 2);
+
 /** The files, folders, globs, URLs and Hub data sets of `data.validation`. */
 export const validationSources = ({ data }: Pick<Job, 'data'>): readonly string[] =>
   ('validation' in data && data.validation) || [];

@@ -19,7 +19,8 @@ export interface SessionResources {
 export class SessionContext implements SessionResources {
   readonly platform: IslandPlatform;
   readonly connection: CoordinatorConnection;
-  readonly trainer: IslandTrainer;
+  /** A training loop's depends on the run, so it is set at the first welcome. */
+  trainer: IslandTrainer;
   readonly exchange: IslandExchange;
   readonly dispatch: SessionResources['dispatch'];
   readonly longTask: SessionResources['longTask'];
@@ -44,6 +45,8 @@ export class SessionContext implements SessionResources {
     this.dispatch = resources.dispatch;
     this.longTask = resources.longTask;
     this.counters = new Counters(resources.platform);
+    const { loop } = resources.platform;
+    if (loop?.hasOwnModel) this.state = { ...newIsland, ownLoop: { addsNoise: loop.addsNoise } };
   }
 
   /** A fragment's latest global parameters as float32 bytes, without copying. */

@@ -2,7 +2,7 @@ import { epsilonText } from '../../../exchange/privacy/ledger/totals.ts';
 import { NO_PROGRESS, type Progress } from '../../../exchange/protocol/messages.ts';
 import type { Unit } from '../../../exchange/protocol/run-file/job.ts';
 import type { IslandPlatform } from '../platform.ts';
-import type { IslandTrainer } from '../trainer-interface.ts';
+import type { IslandStep, TakenSteps } from '../trainer-interface.ts';
 
 const REPORT_INTERVAL_MS = 400;
 const LOG_INTERVAL_MS = 60_000;
@@ -50,13 +50,13 @@ export class Counters {
     this.#counters[what] += seconds;
   }
 
-  stepped(seconds: number, result: NonNullable<Awaited<ReturnType<IslandTrainer['step']>>>): void {
+  stepped(seconds: number, result: IslandStep & Partial<TakenSteps>): void {
     this.took('computeS', seconds);
     this.#counters.tokens += result.tokens;
-    this.#steps++;
+    this.#steps += result.steps ?? 1;
     this.#epsilon = result.epsilon ?? this.#epsilon;
-    if (result.skipped) this.#counters.skippedSteps++;
-    else Object.assign(this.#counters, { loss: result.loss, gradNorm: result.gradNorm });
+    this.#counters.skippedSteps += result.skippedSteps ?? Number(result.skipped);
+    if (!result.skipped) Object.assign(this.#counters, { loss: result.loss, gradNorm: result.gradNorm });
     if (result.learningRate !== undefined) this.#counters.learningRate = result.learningRate;
     // A coarse clock can measure zero seconds.
     if (seconds > 0) this.#counters.tokensPerS = result.tokens / seconds;
@@ -72,8 +72,12 @@ export class Counters {
     this.#reportedMs = this.#platform.nowMs();
     const cpuS = this.#platform.cpuS() - this.#cpuBeforeS;
     const epsilon = this.#epsilon === undefined ? {} : { epsilon: this.#epsilon };
-    const hidden = this.#platform.privacy?.isCapped === true ? { loss: 0, gradNorm: 0 } : {};
-    return { ...this.#counters, ...epsilon, ...hidden, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
+    const { privacy, loop } = this.#platform;
+    // A loop's own schedule may follow its loss.
+    const { learningRate: _, ...withoutRate } = this.#counters;
+    const counters = loop?.hidesLosses ? { ...withoutRate, skippedSteps: 0 } : this.#counters;
+    const hidden = privacy?.isCapped || loop?.hidesLosses ? { loss: 0, gradNorm: 0 } : {};
+    return { ...counters, ...epsilon, ...hidden, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
   }
 
   /** Logs a progress line, at most once per interval. */
@@ -83,7 +87,9 @@ export class Counters {
     if (this.isGenerating)
       return this.#platform.say(`generated ${tokens} tokens · ${(tokens / computeS).toFixed(0)} tokens/s`);
     const { loss } = this.#counters;
-    const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${epsilonText(this.#epsilon)}`;
-    this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(tokensPerS < 10 ? 1 : 0)} ${this.unit}/s`);
+    // A training loop need not report its loss.
+    const lossText = loss === 0 ? '' : ` · loss ${loss.toFixed(4)}`;
+    const learned = this.#epsilon === undefined ? lossText : ` · ε ${epsilonText(this.#epsilon)}`;
+    this.#platform.say(`step ${step}${learned} · ${tokensPerS.toFixed(tokensPerS < 10 ? 1 : 0)} ${this.unit}/s`);
   }
 }

@@ -4,11 +4,13 @@ import type { CoordinatorConnection, Incoming } from '../platform.ts';
 const LONG_MS = 500;
 const WAIT_MS = 1_000;
 
-/** Whether an item belongs to the reconnection handshake, which precedes any message about the model. */
-const isHandshake = (item: Incoming): boolean =>
+/** The reconnection handshake, and the messages that precede a download. None of them touches the trainer. */
+const ANSWERED_DURING_TASKS = ['challenge', 'admitted', 'standing', 'alive', 'place', 'receipt', 'download-begin'];
+
+const isAnsweredDuringTasks = (item: Incoming): boolean =>
   item.kind === 'connected' ||
   item.kind === 'lost' ||
-  (item.kind === 'told' && ['challenge', 'admitted', 'standing', 'alive'].includes(item.message.kind));
+  (item.kind === 'told' && ANSWERED_DURING_TASKS.includes(item.message.kind));
 
 /** Thrown when the island leaves during a task. The task's result is discarded. */
 export class TaskAbandoned extends Error {}
@@ -50,9 +52,10 @@ export class ConnectionInbox {
 
   /**
    * Awaits `work`, passing handshake messages to `handle` in the meantime.
+   * @param interrupt asks `work` to end early. It is called once anything else needs the session, or after a second.
    * @throws TaskAbandoned if the island leaves first; otherwise whatever `work` or `handle` throws
    */
-  async during<T>(work: Promise<T>, handle: (item: Incoming) => Promise<void>): Promise<T> {
+  async during<T>(work: Promise<T>, handle: (item: Incoming) => Promise<void>, interrupt?: () => void): Promise<T> {
     let isDone = false;
     const waiting = new Promise<void>((resolve) => {
       this.#stopWaiting = resolve;
@@ -63,13 +66,15 @@ export class ConnectionInbox {
       this.#connection.wake();
     };
     work.then(done, done);
-    await Promise.race([work.catch(() => {}), new Promise((resolve) => setTimeout(resolve, LONG_MS))]);
+    if (interrupt === undefined)
+      await Promise.race([work.catch(() => {}), new Promise((resolve) => setTimeout(resolve, LONG_MS))]);
     while (!isDone && !this.#isLeaving && this.#deferred === undefined) {
       const item = await this.#connection.next(WAIT_MS);
-      if (item === 'timeout') continue;
-      if (item !== null && isHandshake(item)) await handle(item);
+      if (item === 'timeout') interrupt?.();
+      else if (item !== null && isAnsweredDuringTasks(item)) await handle(item);
       else this.#deferred = { item };
     }
+    interrupt?.();
     if (!isDone && !this.#isLeaving) await waiting;
     if (!isDone) throw new TaskAbandoned();
     return work;

@@ -1,8 +1,8 @@
 import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../exchange/protocol/frame.ts';
 import { contentHash } from '../../../exchange/protocol/hash.ts';
 import { base64url, type Identity, updateText } from '../../../exchange/protocol/identity.ts';
-import { sliceHash, slicesHash, type UploadBegin } from '../../../exchange/protocol/slices.ts';
-import type { SlicedUpdate } from '../platform.ts';
+import { slicesHash, type UploadBegin } from '../../../exchange/protocol/slices.ts';
+import type { EncodedSlice, SlicedUpdate } from '../platform.ts';
 import type { Welcome } from '../state.ts';
 
 /** A signed update that is being uploaded. */
@@ -93,17 +93,13 @@ export class Outbox {
     return update?.header.round === round && this.#partialSlices.delete(update.header.upload) ? update : undefined;
   }
 
-  /** Hashes each slice once it is encoded, and signs the update after the last. */
+  /** Signs the update once its last slice is encoded. */
   signSlices(
     run: string,
     fields: Omit<UploadBegin, 'kind' | 'upload'>,
-    payloads: readonly Promise<Uint8Array>[],
+    slices: readonly Promise<EncodedSlice>[],
   ): SlicedUpdate {
     const upload = base64url(crypto.getRandomValues(new Uint8Array(12)));
-    const slices = payloads.map(async (encoding) => {
-      const payload = await encoding;
-      return { payload, hash: await sliceHash(payload) };
-    });
     const signature = Promise.all(slices).then(async (all) =>
       this.#identity.sign(updateText(run, fields, await slicesHash(all.map(({ hash }) => hash)))),
     );

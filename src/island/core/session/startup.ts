@@ -1,13 +1,10 @@
 import { dataArePrivate } from '../../../data/loading/data-access.ts';
 import { fragmentsIn } from '../../../exchange/outer/fragments/fragments.ts';
-import { countFragments } from '../../../exchange/outer/shared-momentum.ts';
 import type { Transfer } from '../../../exchange/protocol/frame.ts';
-import { contentHash } from '../../../exchange/protocol/hash.ts';
 import type { CoordinatorMessage } from '../../../exchange/protocol/messages.ts';
 import { readJob, unitOf } from '../../../exchange/protocol/run-file/job.ts';
 import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import { requireCurrentHost } from '../../../exchange/protocol/versions.ts';
-import { type Floats, release } from '../../../util/floats.ts';
 import { requireSameTerms, type Terms } from '../contract.ts';
 import { helloOf, readWelcome } from '../handshake.ts';
 import { islandMemoryNeed } from '../memory-need.ts';
@@ -15,6 +12,7 @@ import type { IslandEffect, Welcome } from '../state.ts';
 import type { Assignment } from '../trainer-interface.ts';
 import type { SessionContext } from './context.ts';
 import type { SessionHooks } from './feature.ts';
+import type { ModelSync } from './model-sync.ts';
 
 /** The I/O of joining a run: the handshake, checks of the run's settings, and loading the data, model and checkpoint. */
 export class SessionStartup {
@@ -27,8 +25,6 @@ export class SessionStartup {
   #connections = 0;
   /** Whether the trainer was prepared to commit to its steps. */
   #commits: boolean | undefined;
-  #examples: number | undefined;
-  #otherKeyRounds: number | undefined;
 
   constructor(context: SessionContext, features: readonly SessionHooks[]) {
     this.#context = context;
@@ -51,7 +47,7 @@ export class SessionStartup {
     const { job } = readJob(preview.job);
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { job: job as unknown as Terms['job'] });
     const review = Promise.resolve(platform.review?.({ job, role: preview.role })).then(async () => {
-      const need = islandMemoryNeed(job, undefined, preview.role, platform.pyTorchDevice);
+      const need = platform.requireMemory && islandMemoryNeed(job, undefined, preview.role, platform.pyTorchDevice);
       if (need !== undefined) platform.requireMemory?.(need);
       if (preview.base !== undefined) await platform.fetchBase?.(preview.base);
     });
@@ -64,18 +60,18 @@ export class SessionStartup {
   }
 
   /** The host answers `resume` with the model, so it waits for the review. An install or download may outlast the connection. */
-  async resume(effect: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
-    if (this.#review === undefined || this.#context.state.prepared) return this.#sendResume(effect);
+  async resume(effect: IslandEffect & { readonly kind: 'resume' }, sync: ModelSync): Promise<void> {
+    if (this.#review === undefined || this.#context.state.prepared) return this.#sendResume(effect, sync);
     const connection = this.#connections;
     this.#context.inBackground(async () => {
       await this.#review;
-      if (connection === this.#connections) await this.#sendResume(effect);
+      if (connection === this.#connections) await this.#sendResume(effect, sync);
     });
   }
 
-  async #sendResume({ run, holds }: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
+  async #sendResume({ run, holds }: IslandEffect & { readonly kind: 'resume' }, sync: ModelSync): Promise<void> {
     const { connection } = this.#context;
-    const hashes = await Promise.all(holds.map((_, fragment) => contentHash(this.#context.globalBytes(fragment))));
+    const hashes = await Promise.all(holds.map((_, fragment) => sync.hashOf(fragment)));
     const hashed = holds.map((held, fragment) => ({ ...held, hash: hashes[fragment]! }));
     connection.send({ kind: 'resume', run, holds: hashed, beginnings: connection.beginnings });
   }
@@ -89,9 +85,10 @@ export class SessionStartup {
       requireSameTerms(platform.contract, { run, hostKey, job: job as unknown as Terms['job'] });
     platform.privacy?.requireAccountable(job);
     if (welcome.data.kind === 'private' && platform.data.kind === 'delivered') throw dataArePrivate();
-    const need = state.prepared
-      ? undefined
-      : islandMemoryNeed(job, fragmentsIn(welcome.manifest), welcome.role, platform.pyTorchDevice);
+    const need =
+      state.prepared || platform.requireMemory === undefined
+        ? undefined
+        : islandMemoryNeed(job, fragmentsIn(welcome.manifest), welcome.role, platform.pyTorchDevice);
     if (need !== undefined) platform.requireMemory?.(need);
     if (unknown.length > 0)
       platform.say(`ignoring run settings that this version of Heliotrope does not know: ${unknown.join(', ')}`);
@@ -109,18 +106,17 @@ export class SessionStartup {
     this.#context.given[kind] = hash;
   }
 
-  /** @returns the global parameters that training starts from */
-  async prepare(welcome: Welcome): Promise<readonly Floats[]> {
+  /** Loads the data, the model and the named or latest local checkpoint, and reports `prepared`. */
+  async prepare(welcome: Welcome, sync: ModelSync): Promise<void> {
     const { run, job, manifest, data: offer, shard, commits } = welcome;
-    const { platform, trainer, exchange, counters, given, newest } = this.#context;
+    const { platform, trainer, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
     platform.privacy?.admit(run, job);
-    if (job.outer.sampling !== undefined) this.#otherKeyRounds = platform.privacy?.otherKeyRounds(run);
+    const otherKeyRounds = job.outer.sampling === undefined ? undefined : platform.privacy?.otherKeyRounds(run);
     platform.onJob?.(job, run);
     counters.unit = unitOf(job);
     counters.isAnswering = runKindOf(job).name === 'analytics';
     for (const feature of this.#features) feature.onPrepare?.(welcome);
-    const parameters = Array.from({ length: countFragments(job.outer) }, (_, i) => newest[i]!);
     const fragments = fragmentsIn(manifest);
     this.#commits = commits === true;
     const preparing = trainer.prepare(
@@ -138,37 +134,18 @@ export class SessionStartup {
         commits: commits === true,
         role: welcome.role,
       },
-      parameters,
+      [...newest],
     );
     await this.#context.longTask(preparing);
     this.#base = null;
     // The number is outside a privacy budget, so it stays here whatever the coordinator asks for.
     const hasBudget = (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined;
-    if (job.outer.weightByExamples && !hasBudget) this.#examples = await trainer.countExamples?.();
-    await exchange.prepare(fragments, job.outer, parameters);
-    return parameters;
-  }
-
-  /** Restores the named or latest local checkpoint, if there is one, and reports `prepared`. */
-  async restore(checkpoint: string | null): Promise<void> {
-    const { trainer, exchange, state, dispatch } = this.#context;
-    const versions = state.clocks.map((clock) => clock.version);
-    const saved = await trainer.restore(checkpoint, versions);
-    try {
-      // The host accepts only a codec state that follows from the island's last updates.
-      if (saved !== null && this.#commits !== true) await exchange.load(saved.exchange);
-    } finally {
-      saved?.exchange.residuals.forEach(release);
-    }
+    const examples = job.outer.weightByExamples && !hasBudget ? await trainer.countExamples?.() : undefined;
+    await sync.begin(fragments);
+    // The host accepts only a codec state that follows from the island's last updates.
+    const clocks = await sync.restore(welcome.restore, commits !== true);
     const place = await trainer.skipTo(this.#context.state.place);
-    const clocks = saved?.clocks ?? null;
-    await dispatch({
-      kind: 'prepared',
-      restored: clocks === null ? null : (checkpoint ?? 'latest'),
-      clocks,
-      place,
-      examples: this.#examples,
-      otherKeyRounds: this.#otherKeyRounds,
-    });
+    const restored = clocks === null ? null : (welcome.restore ?? 'latest');
+    await this.#context.dispatch({ kind: 'prepared', restored, clocks, place, examples, otherKeyRounds });
   }
 }

@@ -15,8 +15,11 @@ const IMAGE = /\.(png|jpe?g)$/i;
 /** A larger table is identified by its lines, and only this much of any file is read. */
 const MAX_FILE_BYTES = 2 ** 27;
 
-/** @param named files, folders and globs, as given to `--data`. Those that do not exist are left to the data loader. */
-export async function identifyData(named: readonly string[]): Promise<DataSet> {
+/**
+ * @param named files, folders and globs, as given to `--data`. Those that do not exist are left to the data loader.
+ * @param maxBytes limits what is read of each. The smallest files come first, so their names do not matter.
+ */
+export async function identifyData(named: readonly string[], maxBytes?: number): Promise<DataSet> {
   const found = named.flatMap((each) => (existsSync(each) ? [each] : globSync(each)));
   const sketch = new Sketch();
   const columns: number[] = [];
@@ -24,7 +27,7 @@ export async function identifyData(named: readonly string[]): Promise<DataSet> {
   for (const each of found) {
     try {
       paths.add(realpathSync(each));
-      for (const file of filesIn(each)) {
+      for (const file of maxBytes === undefined ? filesIn(each) : smallestOf(filesIn(each), maxBytes)) {
         const isNamedTable = TABLE.test(file);
         const table = isNamedTable || MAYBE_TABLE.test(file) ? await tableIn(file) : undefined;
         if (table !== undefined && (TABLE.test(file.replace(COMPRESSED, '')) || table.header.length > 1))
@@ -51,6 +54,16 @@ function filesIn(named: string): readonly string[] {
     .filter((name) => !/(^|[\\/])\./.test(name))
     .map((name) => path.join(named, name))
     .filter((file) => statSync(file, { throwIfNoEntry: false })?.isFile() === true);
+}
+
+function* smallestOf(files: readonly string[], maxBytes: number): Generator<string> {
+  const sized = files.toSorted().map((file) => ({ file, bytes: statSync(file).size }));
+  let total = 0;
+  for (const { file, bytes } of sized.toSorted((a, b) => a.bytes - b.bytes)) {
+    if (total >= maxBytes) return;
+    total += Math.min(bytes, MAX_FILE_BYTES);
+    yield file;
+  }
 }
 
 async function tableIn(file: string): Promise<TablePart | undefined> {

@@ -64,6 +64,8 @@ export class PrivacyLedger implements SitePrivacy {
    */
   check(run: string, job: Job, examples?: number): void {
     requireAccountable(job);
+    // Its steps are checked before each upload instead.
+    if (this.#access.addsNoise === true) return;
     this.#locked(() => {
       const kind = runKindOf(job);
       if (kind.name === 'analytics') {
@@ -86,7 +88,7 @@ export class PrivacyLedger implements SitePrivacy {
 
   admit(run: string, job: Job): void {
     this.check(run, job);
-    this.#hasStepNoise = job.inner.differentialPrivacy !== undefined;
+    this.#hasStepNoise = this.#access.addsNoise === true || job.inner.differentialPrivacy !== undefined;
     this.#isPlain =
       runKindOf(job).name !== 'analytics' && !this.#hasStepNoise && job.outer.differentialPrivacy === undefined;
   }
@@ -114,6 +116,28 @@ export class PrivacyLedger implements SitePrivacy {
       if (!this.#hasStepNoise) this.#requireCaps({ steps: [], rho: rhoOfRound(rule.noise) });
       this.#append(entry);
     });
+  }
+
+  /** Records DP-SGD steps that a training loop has taken, before anything computed from them leaves the site. */
+  spendSteps(run: string, steps: readonly NoisySteps[]): void {
+    this.#locked(() => {
+      this.#requireCaps({ steps, rho: 0 });
+      for (const each of steps) this.#append({ kind: 'steps', run, ...each });
+    });
+  }
+
+  /** The uploads with site-level noise in a run and their ε, and ε per row over all runs on this data. */
+  totals(run: string, delta: number): { readonly rounds: number; readonly site: number; readonly row: number } {
+    return this.#locked(() => ({
+      rounds: this.#rounds(run).length,
+      site: siteEpsilon(this.#rounds(run), delta),
+      row: rowEpsilon([rowCostOf(this.#ofData())], delta) + (this.#access.earlierEpsilon ?? 0),
+    }));
+  }
+
+  /** Whether the owner has capped any one data set. */
+  get hasDataCap(): boolean {
+    return this.#store.capsOn(new Set(this.#store.dataSets.map(({ id }) => id))).some(({ data }) => data !== null);
   }
 
   /**

@@ -44,14 +44,16 @@ export async function createPyTorchEngine(
   if (reason !== undefined)
     throw new HelioError('HELIO-4006', `PyTorch cannot train here: ${reason}.`, 'Use --engine embedded.');
   const { model, optimizer } = trainingOf(job, modelOf(job, sizes));
-  const data =
-    sizes.kind === 'text' ? { vocabulary: sizes.vocabularySize } : { example: sizes.shape, outputs: sizes.outputs };
   return PyTorchTrainer.create(
     choice,
-    { ...options, seed: options.seed ?? job.seed, job, data, model, optimizer },
+    { ...options, seed: options.seed ?? job.seed, job, data: dataShapeOf(sizes), model, optimizer },
     parameters,
   );
 }
+
+/** Python's `DataShape`. */
+export const dataShapeOf = (sizes: DataSizes): PyTorchTrainerOptions['data'] =>
+  sizes.kind === 'text' ? { vocabulary: sizes.vocabularySize } : { example: sizes.shape, outputs: sizes.outputs };
 
 /** A smaller base loads within seconds. */
 const MIN_SLOW_BASE_PARAMETERS = 1e9;

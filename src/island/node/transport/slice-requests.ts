@@ -3,6 +3,7 @@ import type { BandwidthLimiter } from '../../../exchange/net/bandwidth-limiter.t
 import type { SendScheduler } from '../../../exchange/protocol/channel.ts';
 import { PIECE_BYTES } from '../../../exchange/protocol/hash.ts';
 import { createAgent, openRequest } from '../../../util/http/transport.ts';
+import type { EncodedSlice, HeldSlice } from '../../core/platform.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { SliceRefused, type SliceRequests } from '../../transport/slice-transfers.ts';
 import { whenPinned } from './data-requests.ts';
@@ -25,7 +26,21 @@ export class NodeSliceRequests implements SliceRequests {
     this.#isHostNear = isHostNear;
   }
 
-  async put(url: string, payload: Uint8Array, up: SendScheduler | undefined, signal: AbortSignal): Promise<void> {
+  async put(
+    url: string,
+    payload: EncodedSlice['payload'],
+    up: SendScheduler | undefined,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if (!(payload instanceof Uint8Array)) {
+      // A rank sends at full speed, so a cap holds only on average.
+      for (let left = payload.length; up !== undefined && left > 0 && !signal.aborted;) {
+        const bytes = Math.min(left, up.pieceBytes ?? PIECE_BYTES);
+        left -= bytes;
+        await new Promise<void>((send) => up.take(bytes, send));
+      }
+      return this.#delegate(url, payload, signal);
+    }
     const write = async (request: ClientRequest): Promise<void> => {
       for (let at = 0; at < payload.length && !request.destroyed;) {
         const piece = payload.subarray(at, at + (up?.pieceBytes ?? PIECE_BYTES));
@@ -55,8 +70,33 @@ export class NodeSliceRequests implements SliceRequests {
     return payload;
   }
 
+  async getHeld(url: string, slice: HeldSlice, signal: AbortSignal): Promise<void> {
+    await this.#delegate(url, slice, signal);
+    await this.#down?.turn(slice.length);
+  }
+
   close(): void {
     for (const agent of this.#agents.values()) agent.destroy();
+  }
+
+  async #delegate(target: string, slice: HeldSlice, signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted();
+    const { url, fingerprint = null } = this.#locate(target);
+    const failure = await slice.transfer({ origin: url.origin, path: url.pathname + url.search, fingerprint }, signal);
+    if (failure?.status === 0) throw new Error(`${url.host}: ${failure.why}`);
+    if (failure !== null) throw new SliceRefused(`${url.host}: ${failure.why}`, failure.status);
+    this.bytes += slice.length;
+  }
+
+  /** The host's certificate does not apply to its bucket. */
+  #locate(target: string): { readonly url: URL; readonly fingerprint: string | undefined } {
+    const host = new URL(this.#route.url.replace(/^ws/, 'http'));
+    const url = new URL(target, host);
+    const isHost = url.origin === host.origin;
+    // A distant host must not reach devices in the owner's network, which have no certificate from a trusted CA.
+    if (!isHost && url.protocol !== 'https:' && !this.#isHostNear())
+      throw new SliceRefused(`the host's bucket at ${url.host} does not use TLS`);
+    return { url, fingerprint: isHost ? this.#route.fingerprint : undefined };
   }
 
   /** @returns a successful response, whose body is unread */
@@ -68,13 +108,7 @@ export class NodeSliceRequests implements SliceRequests {
     write: (request: ClientRequest) => Promise<void> | void,
   ): Promise<IncomingMessage> {
     return new Promise((resolve, reject) => {
-      const host = new URL(this.#route.url.replace(/^ws/, 'http'));
-      const url = new URL(target, host);
-      const isHost = url.origin === host.origin;
-      // A distant host must not reach devices in the owner's network, which have no certificate from a trusted CA.
-      if (!isHost && url.protocol !== 'https:' && !this.#isHostNear())
-        throw new SliceRefused(`the host's bucket at ${url.host} does not use TLS`);
-      const fingerprint = isHost ? this.#route.fingerprint : undefined;
+      const { url, fingerprint } = this.#locate(target);
       const trust = fingerprint === undefined ? {} : { rejectUnauthorized: false };
       const agent = this.#agentOf(url);
       const request = openRequest(url, { ...trust, method, headers, agent, signal, timeout: IDLE_TIMEOUT_MS });

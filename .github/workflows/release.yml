@@ -31,7 +31,7 @@ jobs:
       - run: npm ci
       - name: Build the wheels
         run: |
-          for platform in linux-x64 linux-arm64 darwin-arm64 win32-x64; do
+          for platform in linux-x64 linux-arm64 darwin-arm64 win32-x64 any; do
             HELIOTROPE_WHEEL_PLATFORM=$platform python3 -m pip wheel --no-deps --wheel-dir release ./python
           done
       # It also writes SHA256SUMS, for the wheels too.

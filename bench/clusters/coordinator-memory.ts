@@ -1,4 +1,3 @@
-import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import type { TensorSource } from '../../src/ml/tensor/tensor-source.ts';
 import { compact } from '../../src/util/format.ts';
 import { syntheticIsland, uploadModel } from '../../test/shared/synthetic-island.ts';
@@ -27,7 +26,7 @@ export const coordinatorMemory: Section = {
       Deployment.with({ job, workers: { count: WORKERS, stores }, flags, environment }, async (deployment) => {
         const { result } = deployment;
         const link = await deployment.invitation;
-        await uploadModel(link, layOutSafetensors(model));
+        await uploadModel(link, model);
         await Promise.all(
           Array.from({ length: ISLANDS }, (_, index) => syntheticIsland(link, { index, until: result })),
         );

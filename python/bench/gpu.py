@@ -5,7 +5,7 @@ Takes under eight minutes on a machine with an NVIDIA GPU and this repository:
     python python/bench/gpu.py
     python python/bench/gpu.py --device cpu --tiny   # smoke test
 
-Needs PyTorch, `websockets`, `cryptography` and `safetensors`, and Node 26 for the coordinator.
+Needs PyTorch, `safetensors` and Node 26.
 """
 
 from __future__ import annotations

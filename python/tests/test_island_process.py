@@ -77,11 +77,9 @@ def test_islands_on_one_machine_get_different_names_that_stay(
 
 
 @pytest.mark.skipif(os.name == "nt", reason="it needs a shell")
-@pytest.mark.parametrize(
-    ("version", "problem"), [(None, "no `node`"), ("v24.1.0", "is v24.1.0"), ("v27.0.0", None)]
-)
+@pytest.mark.parametrize(("version", "is_used"), [(None, False), ("v26.9.0", False), ("v27.0.0", True)])
 def test_a_wheel_without_node_uses_the_installed_one(
-    version: str | None, problem: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    version: str | None, is_used: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "main.js").touch()
     monkeypatch.setattr(command, "_PLACES", [(tmp_path, "main.js")])
@@ -90,8 +88,8 @@ def test_a_wheel_without_node_uses_the_installed_one(
     if version is not None:
         (tmp_path / "node").write_text(f"#!/bin/sh\necho {version}\n")
         (tmp_path / "node").chmod(0o755)
-    if problem is None:
+    if is_used:
         assert command.find_island()[0] == str(tmp_path / "node")
     else:
-        with pytest.raises(HelioError, match=f"{problem}.*nodejs.org"):
+        with pytest.raises(HelioError, match=r"needs Node 26\.10.*nodejs\.org"):
             command.find_island()

@@ -4,6 +4,7 @@
  * platform can be built on every other, from the npm registry alone. This file must run on Node 20.19.
  *
  * Usage: node scripts/build/program.mjs FOLDER [--platform linux-x64] [--without-node]
+ * The platform `any` has neither Node nor ONNX Runtime.
  */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -60,6 +61,7 @@ async function main() {
   const folder = path.resolve(positionals[0]);
   if (existsSync(folder) && readdirSync(folder).length > 0)
     throw new Error(`${folder} is not empty. Name a new folder.`);
+  if (values.platform === 'any') return writeCommonFiles(folder);
   if (!ONNX_PLATFORMS.includes(values.platform))
     throw new Error(`ONNX Runtime has no binary for ${values.platform}, only for ${ONNX_PLATFORMS.join(', ')}.`);
   await writeCommonFiles(folder);

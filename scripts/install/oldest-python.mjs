@@ -1,6 +1,6 @@
 /**
  * Installs the oldest Python that Heliotrope supports, with PyTorch, into `.heliotrope/oldest-python` (several GB). It
- * runs the programs that fail on the newest: torchtitan, and the Python islands of earlier releases. Needs micromamba.
+ * runs torchtitan, which fails on the newest. Needs micromamba.
  *
  * Usage: node scripts/install/oldest-python.mjs     installs it if it is missing; exit status 0 when it is available
  */

@@ -13,7 +13,7 @@ const STAMP = path.join(FOLDER, 'installed');
 /** conda-forge has no later one for Windows. */
 const VERSION = '3.14';
 // pip evaluates environment markers for Linux, so it misses colorama, and would add CUDA libraries to PyTorch.
-const PACKAGES = ['numpy', 'websockets', 'cryptography', 'safetensors', 'pytest', 'colorama'];
+const PACKAGES = ['numpy', 'safetensors', 'pytest', 'colorama'];
 const TORCH_NEEDS = ['filelock', 'fsspec', 'jinja2', 'networkx', 'sympy', 'typing-extensions'];
 
 export const WINDOWS_PYTHON = path.join(FOLDER, 'python.exe');

@@ -217,7 +217,7 @@ export class RunHost implements Runs {
         }
         const [, ended, file] = (request.method === 'GET' && RESULT_PATH.exec(path)) || [];
         if (ended !== undefined) return this.results.answer(request, response, ended, file);
-        const run = request.method === 'PUT' || request.method === 'POST' ? MODEL.exec(path)?.[1] : undefined;
+        const run = request.method === 'POST' ? MODEL.exec(path)?.[1] : undefined;
         if (run === undefined) await answer(request, response);
         else await handleModelUpload(request, response, this.#runs.receiveModel(run, request));
       },

@@ -439,20 +439,12 @@ export class RunRegistry implements Runs {
     }
   }
 
-  /** Accepts a model description (POST) or weights (PUT). @throws Refused if the run has a model or is not here */
-  async receiveModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
+  /** Accepts a model description. @throws Refused if it is rejected, or the run is not here */
+  async receiveModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer> {
     const hosted = this.#runs.get(run);
-    if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);
-    const stage = hosted?.stage;
-    if (stage?.kind === 'awaiting') return stage.model.take(request, preparerIn(hosted!.reader)).then(() => undefined);
-    throw stage === undefined
-      ? new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.')
-      : new Refused(
-          409,
-          'HELIO-1006',
-          `The run ${run} already has a model.`,
-          'Join the run: the coordinator sends the model.',
-        );
+    if (hosted === undefined)
+      throw new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.');
+    return hosted.describe(request);
   }
 
   #isLive(run: string): boolean {

@@ -8,7 +8,6 @@ import { WorkerPool } from '../../src/coordinator/run/merge-workers/pool.ts';
 import { WORKER_PATH } from '../../src/coordinator/run/merge-workers/protocol.ts';
 import { runMergeWorker } from '../../src/coordinator/run/merge-workers/worker.ts';
 import { HostPort } from '../../src/host/listener/port.ts';
-import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { freePort } from '../services/ports.ts';
 import { startPostgres } from '../services/postgres.ts';
@@ -64,7 +63,7 @@ describe.runIf(HAS_S3)('merge workers', () => {
     const [link, invitation] = [await printed(host, WORKER_LINK), await printed(host, INVITATION)];
     const [killed, frozen] = [command('worker', link), command('worker', link)];
     await Promise.all([killed.said('connected'), frozen.said('connected')]);
-    await uploadModel(invitation, layOutSafetensors(MODEL));
+    await uploadModel(invitation, MODEL);
 
     const over = Promise.withResolvers<void>();
     const survivors = [frozen];
@@ -127,7 +126,7 @@ describe.runIf(HAS_S3)('merge workers', () => {
     // Without --merge-workers: the run keeps its number.
     const standby = start([...runIn(second).slice(0, -2), ...shared, ...port], second, s3.environment);
     await Promise.all([standby.said('standing by'), ...workers.map((worker) => worker.said('connected'))]);
-    await uploadModel(invitation, layOutSafetensors(MODEL));
+    await uploadModel(invitation, MODEL);
 
     // After a checkpoint and a further merge.
     const beforeUpload = (version: number): undefined => void (version === 4 && host.child.kill('SIGKILL'));

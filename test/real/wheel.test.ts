@@ -1,5 +1,6 @@
 /** Installs the Python package from a git URL on a machine without Node, and runs the notebook that it ships. */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import {
   existsSync,
   mkdirSync,
@@ -13,7 +14,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { installPyTorch, PYTHON } from '../../scripts/install/pytorch.mjs';
 import {
   commitSources,
@@ -23,6 +24,7 @@ import {
   userEnvironment,
 } from '../install/installed-copy.ts';
 
+const ROOT = path.resolve(import.meta.dirname, '../..');
 const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-wheel-')));
 const at = (name: string): string => path.join(folder, name);
 const env = { ...userEnvironment(folder), PATH: [at('venv/bin'), at('tools')].join(path.delimiter) };
@@ -41,6 +43,30 @@ beforeAll(async () => {
   rmSync(at('repository'), { recursive: true });
 }, INSTALL_TIMEOUT_MS);
 afterAll(() => rmSync(folder, { recursive: true, force: true }), INSTALL_TIMEOUT_MS);
+
+/** Trains a run to its end with the package in `target`, and only `programs` on PATH. */
+async function expectJoining(target: string, programs: readonly string[]): Promise<void> {
+  const work = mkdtempSync(at('join-'));
+  const data = path.join(ROOT, 'data/austen/persuasion.txt');
+  const model = { layers: 1, width: 32, heads: 2 };
+  writeFileSync(path.join(work, 'run.yaml'), JSON.stringify({ name: 'tiny', data, model, stop: { steps: 40 } }));
+  const host = spawn('heliotrope', ['serve', 'run.yaml', '--port', '0', '--no-lan'], { cwd: work, env });
+  const ended = once(host, 'exit');
+  try {
+    let said = '';
+    host.stderr.on('data', (text) => {
+      said += text;
+    });
+    const link = await vi.waitUntil(() => /'(http[^']+#invitation[^']+)'/.exec(said)?.[1], INSTALL_TIMEOUT_MS);
+    const island = { ...env, PATH: programs.join(path.delimiter), PYTHONPATH: target };
+    await output([at('venv/bin/python'), '-m', 'heliotrope', 'join', link], work, island);
+    expect(await ended).toEqual([0, null]);
+  } finally {
+    host.kill();
+  }
+  const { validationLoss } = JSON.parse(readFileSync(path.join(work, 'runs/tiny/summary.json'), 'utf8'));
+  expect(validationLoss.after).toBeLessThan(validationLoss.before);
+}
 
 describe('pip install without Node', { timeout: INSTALL_TIMEOUT_MS }, () => {
   it('gives a command that trains without PyTorch, and serves the dashboard', async () => {
@@ -67,10 +93,21 @@ describe('pip install without Node', { timeout: INSTALL_TIMEOUT_MS }, () => {
     expect(validationLoss.after).toBeLessThan(validationLoss.before);
   });
 
-  it("builds a wheel without the program or its command from an installed program's Python package", async () => {
+  it("builds a wheel with the island, but no `heliotrope` command, from an installed program's Python package", async () => {
     const source = await run('heliotrope', 'path', 'python');
     await run(...PIP_INSTALL, '--no-deps', '--no-compile', '--target', at('small'), source);
     expect(readdirSync(at('small/bin'))).toEqual(['heliotrope-island']);
-    expect(existsSync(at('small/heliotrope/_app'))).toBe(false);
+    expect(existsSync(at('small/heliotrope/_app/node_modules/onnxruntime-node'))).toBe(false);
+    await expectJoining(at('small'), [at('tools')]);
+  });
+
+  it('builds a generic wheel, which joins with an installed Node', async () => {
+    const build = { ...process.env, HELIOTROPE_WHEEL_PLATFORM: 'any' };
+    await output([PYTHON, '-m', 'pip', 'wheel', '--no-deps', path.join(ROOT, 'python')], at('wheels'), build);
+    const [wheel] = readdirSync(at('wheels'));
+    expect(wheel).toMatch(/-py3-none-any\.whl$/);
+    await run(...PIP_INSTALL, '--no-deps', '--no-compile', '--target', at('generic'), at(`wheels/${wheel}`));
+    await expect(expectJoining(at('generic'), [at('tools')])).rejects.toThrow(/needs Node 26/);
+    await expectJoining(at('generic'), [path.dirname(process.execPath)]);
   });
 });

@@ -16,13 +16,23 @@ import { readLink } from '../../src/exchange/protocol/invitation.ts';
 import { type CoordinatorMessage, type IslandMessage, islandPath } from '../../src/exchange/protocol/messages.ts';
 import { slicesHash, type UploadBegin } from '../../src/exchange/protocol/slices.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/exchange/protocol/versions.ts';
-import type { SafetensorsLayout } from '../../src/ml/tensor/safetensors-layout.ts';
+import { layOutSafetensors, type SafetensorsLayout } from '../../src/ml/tensor/safetensors-layout.ts';
+import type { TensorSource } from '../../src/ml/tensor/tensor-source.ts';
 import { stepOf } from './replay.ts';
 
 type Told<K extends CoordinatorMessage['kind']> = CoordinatorMessage & { readonly kind: K };
 
+/** The file of a model whose tensors are all trained. The host compares hashes only with `model.weights`. */
+export function describedModel(tensors: ReadonlyMap<string, TensorSource>): SafetensorsLayout {
+  const exchanged = [...tensors].map(([name, { shape }]) => ({ name, shape }));
+  const saved = exchanged.map((each) => ({ ...each, tensor: each.name, sha256: '0'.repeat(64) }));
+  const description = { format: 'state-dict', exchanged, saved, files: {}, fingerprint: '{}' };
+  return layOutSafetensors(tensors, { heliotrope: JSON.stringify(description) });
+}
+
 /** Uploads the first model of an external run. */
-export async function uploadModel(link: string, model: SafetensorsLayout): Promise<void> {
+export async function uploadModel(link: string, tensors: ReadonlyMap<string, TensorSource>): Promise<void> {
+  const model = describedModel(tensors);
   const { addresses, run, invitation } = readLink(link);
   const hash = createHash('sha256');
   for (const piece of model.pieces()) hash.update(piece);
@@ -31,10 +41,10 @@ export async function uploadModel(link: string, model: SafetensorsLayout): Promi
     'content-length': model.length,
     'repr-digest': `sha-256=:${hash.digest('base64')}:`,
   };
-  const put = request(`http://${addresses[0]}/v1/runs/${run}/model`, { method: 'PUT', headers });
+  const put = request(`http://${addresses[0]}/v1/runs/${run}/model`, { method: 'POST', headers });
   const [[response]] = await Promise.all([once(put, 'response'), pipeline(Readable.from(model.pieces()), put)]);
   const { statusCode } = (response as IncomingMessage).resume();
-  if (statusCode !== 201) throw new Error(`the host answered the model with HTTP ${statusCode}`);
+  if (statusCode !== 200) throw new Error(`the host answered the model with HTTP ${statusCode}`);
 }
 
 export interface SyntheticOptions {

@@ -38,6 +38,13 @@ _STDIN_POLL_S = 0.2
 # Files.
 
 
+def default_state_folder() -> Path:
+    """The folder that `stateFolder` chooses in Node."""
+    if IS_WINDOWS:
+        return Path(os.environ.get("LOCALAPPDATA") or Path.home()) / "heliotrope"
+    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "heliotrope"
+
+
 def replace_file(source: Path, target: Path) -> None:
     """Rename atomically, replacing `target`."""
     _while_busy(lambda: os.replace(source, target))

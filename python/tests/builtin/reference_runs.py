@@ -1,6 +1,6 @@
 """Small runs with reference results from Node (`scripts/generate/write-training-reference.ts`).
 
-Initial parameters come from the same formula as in `test/island/training-reference.ts`, and batches from Node.
+Initial parameters follow the formula of `test/island/training-reference.ts`. Node makes the batches.
 """
 
 from __future__ import annotations

@@ -228,6 +228,38 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
     assert losses["after"] < losses["before"] - 0.05
 
 
+def start_table_sites(host: Host, start: Start) -> list[subprocess.Popen[str]]:
+    """One Python island and two full ones. Site i has 200 people aged 20 i to 20 i + 49, four of each age."""
+    sites = []
+    for number, name in enumerate(NAMES):
+        rows = [f"{20 * number + i % 50},{i % 7},{'high' if i % 7 > 3 else 'low'}" for i in range(200)]
+        (table := host.folder / f"{name}.csv").write_text("\n".join(["age,dose,label", *rows]))
+        island = (*HELIOTROPE, "join", "--yes") if number else (FORKED_PYTHON, "-m", "heliotrope", "join")
+        sites.append(start(host, name, *island, "--data", table, "--threads", "1"))
+    return sites
+
+
+def test_a_python_island_answers_a_federated_query(tmp_path: Path, start: Start) -> None:
+    run = {"name": "tested", "analytics": {"columns": {"age": {"range": [0, 120]}}}, "islands": 3}
+    with warm_hosting(tmp_path, run) as host:
+        finish(host, *start_table_sites(host, start))
+    (age,) = json.loads((host.model.parent / "answer.json").read_text())["columns"]
+    assert (age["count"]["value"], age["mean"]["value"]) == (600, pytest.approx(44.5, abs=0.01))
+
+
+def test_a_python_island_trains_on_its_private_table_and_gets_the_model(tmp_path: Path, start: Start) -> None:
+    rows = [f"{i},{i % 7},{'high' if i % 7 > 3 else 'low'}" for i in range(0, 90, 3)]
+    (tmp_path / "sample.csv").write_text("\n".join(["age,dose,label", *rows]))
+    data = {"table": "sample.csv", "target": "label", "private": True}
+    run = {"name": "tested", "data": data, "islands": 3}
+    with warm_hosting(tmp_path, {**run, "stop": {"steps": 200}}) as host:
+        said = finish(host, *start_table_sites(host, start))
+    losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]
+    assert losses["after"] < losses["before"] / 2
+    (saved,) = (tmp_path / "north").rglob("model.safetensors")
+    assert saved.read_bytes() == host.model.read_bytes(), said[0]
+
+
 def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, start: Start) -> None:
     accountants = pytest.importorskip("opacus.accountants")
     run = {**masked_run(), "islands": 1, "outer": {"strategy": "fedavg", "innerSteps": 4}}
@@ -237,9 +269,9 @@ def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, star
     steps = ledger(tmp_path / "north", "steps")
     assert [(each["noise"], each["rate"], each["steps"]) for each in steps] == [(1.5, 0.025, 4)] * 2
     assert ledger(tmp_path / "north", "plain") == []
-    accountant = accountants.RDPAccountant()
+    accountant = accountants.PRVAccountant()
     accountant.history = [(1.5, 0.025, 8)]
-    epsilon = accountant.get_epsilon(1e-5, alphas=list(range(2, 64)))
+    epsilon = accountant.get_epsilon(1e-5, eps_error=0.001)
     assert f"privacy ledger: at most ε {math.ceil(100 * epsilon) / 100:.2f} per example" in said
     assert "8 steps on 800 " in said
     assert "the size is outside the privacy budget" in said
@@ -247,13 +279,6 @@ def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, star
 
 
 if IS_SOAK:
-
-    def test_a_federated_query_is_refused(tmp_path: Path, start: Start) -> None:
-        run = {"name": "tested", "analytics": {"columns": {"age": {"range": [0, 120]}}}, "islands": 3}
-        with warm_hosting(tmp_path, run) as host:
-            site = start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join")
-            assert "federated quer" in site.communicate(timeout=240)[0]
-            assert site.returncode == 4
 
     def test_three_sites_fine_tune_resnet18_under_secure_aggregation(tmp_path: Path, start: Start) -> None:
         import timm

@@ -15,7 +15,6 @@ from torch import nn
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment, Tensor
-from heliotrope.torch.fragments import ModelFragments
 from heliotrope.torch.parameters import trained_parameters
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.tokens import TokenCounter
@@ -62,16 +61,6 @@ def test_a_scalar_parameter_is_read_and_applied() -> None:
     assert sorted(into)[-1] == 3
     loop.take(0, np.full(5, 7, np.float32), 0.0, None)
     assert all((parameter == 7).all() for parameter in model.parameters())
-
-
-def test_a_received_fragment_is_a_mapping_of_tensors_as_in_earlier_releases() -> None:
-    named = {"scale": torch.tensor(1.0), "rows": torch.ones(2, 1)}
-    tensors = Tensor("scale", (), "other", 0, 0), Tensor("rows", (2, 1), "other", 0, 1)
-    model = ModelFragments(named, [Fragment(3, tensors)], Ranks(5))
-    new = model.received(0, np.array([5, 6, 7], np.float32))
-    assert {name: each.tolist() for name, each in new.items()} == {"scale": 5, "rows": [[6], [7]]}
-    model.write(new, 0.0, {"scale": torch.tensor(0.0), "rows": torch.zeros(2, 1)})
-    assert (named["scale"].item(), named["rows"].tolist()) == (6, [[7], [8]])
 
 
 def test_an_evaluation_leaves_each_module_in_its_mode() -> None:

@@ -12,8 +12,7 @@ const PYTHON_OPTIONS: readonly string[] = ['--compile', '--no-compile', '--exact
 const PYTHON_DEVICES: readonly string[] = ['xpu', 'mps'];
 
 /** The features that a run cannot use on the Python island, in short. The manual has the complete list. */
-export const PYTHON_ISLAND_LACKS =
-  'reinforcement learning, federated analytics, verification, butterfly exchange and energy plans';
+export const PYTHON_ISLAND_LACKS = 'reinforcement learning, verification and hand-over';
 
 /** Why only the Python island can run this deployment, as a clause; undefined if the full island can. */
 export function pythonIslandReason({ script, nodes, arguments: words }: DeployedIsland): string | undefined {

@@ -532,6 +532,8 @@ function adviceFor(given: string, section: PropertyKey | undefined): string | un
   const meant = section !== undefined && inSection.length > 0 ? inSection : named;
   if (meant.length === 0) return undefined;
   const keys = [...new Set(meant.flatMap(({ key }) => key ?? []))];
+  if (keys.includes(`${String(section)}.${given}`))
+    return `${given} does not apply with the other keys of ${String(section)}.`;
   const advice = keys.length === 0 ? `${given} has no equivalent.` : `For ${given}, use ${keys.join(' or ')}.`;
   return [advice, meant[0]!.note ?? []].flat().join(' ');
 }

@@ -3,18 +3,11 @@ import type { RunSettings } from '../core/state.ts';
 import type { Hello } from './peer.ts';
 
 /**
- * Whether an island trains on files of its own (`join --data`). Such an island
- * withholds the capability `hand-over`. Browsers and Python islands never read such files.
+ * An island with data of its own withholds the capability `ranges`.
+ * @throws HelioError HELIO-4003 if the island has data of its own, and the run trains only on the host's
  */
-const hasLocalData = ({ capabilities, host, software }: Pick<Hello, 'capabilities' | 'host' | 'software'>): boolean =>
-  host !== 'tab' &&
-  software.startsWith('heliotrope ') &&
-  capabilities.includes('content-split') &&
-  !capabilities.includes('hand-over');
-
-/** @throws HelioError HELIO-4003 if the island has data of its own, and the run trains only on the host's */
-export function requireRunData({ open }: RunSettings, hello: Pick<Hello, 'capabilities' | 'host' | 'software'>): void {
-  if (open?.refusesLocalData !== true || !hasLocalData(hello)) return;
+export function requireRunData({ open }: RunSettings, { capabilities }: Pick<Hello, 'capabilities'>): void {
+  if (open?.refusesLocalData !== true || capabilities.includes('ranges')) return;
   throw new HelioError(
     'HELIO-4003',
     'This public run trains only on its own data, but the island has joined with --data.',

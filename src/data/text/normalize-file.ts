@@ -153,7 +153,7 @@ const firstRecordStart = (text: TextFile): string =>
 
 const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head[1] === 0xbb && head[2] === 0xbf;
 
-/** Lines that {@link beginsWithRecords} checks. The Python island has the same rule. */
+/** Lines that {@link beginsWithRecords} checks. */
 const SAMPLE_LINES = 3;
 
 /** Whether the first lines of a file are JSON objects with a known layout, or with the field that the run names. */

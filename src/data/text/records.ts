@@ -1,6 +1,6 @@
 /**
  * Turns one record (a JSON object or a Parquet row) into a document. No I/O. The layouts are those of TRL, OpenAI,
- * Alpaca, ShareGPT and LLaMA-Factory. python/src/heliotrope/builtin/data/records.py does the same for text and prompts.
+ * Alpaca, ShareGPT and LLaMA-Factory.
  * This file recognizes the layout; `prompt-records.ts` and `preference-pairs.ts` read the two with most variants.
  */
 

@@ -3,7 +3,6 @@
  * Validation, notices, docs/reference/feature-combinations.md and test/exchange/combinations derive from it. To lift a
  * restriction, delete its row: the pairwise test then trains the pair.
  */
-import type { Capability } from '../protocol/versions.ts';
 import {
   type FeatureId,
   NEEDS_PYTORCH,
@@ -30,15 +29,13 @@ export interface Conflict {
   readonly remedy: string;
   /** The file that detects and reports the conflict without reading this table, from the repository's root. */
   readonly reportedIn?: string;
-  /** An island that announces this capability does not have the conflict, whatever its type. */
-  readonly unless?: Capability;
   /** The value of the other feature's key with which the two work together. */
   readonly exceptWith?: string;
   /** A third feature with which the two work together. */
   readonly exceptFor?: FeatureId;
 }
 
-type Details = Pick<Conflict, 'reportedIn' | 'unless' | 'exceptWith' | 'exceptFor'>;
+type Details = Pick<Conflict, 'reportedIn' | 'exceptWith' | 'exceptFor'>;
 type Row = Omit<Conflict, 'feature'>;
 
 const row =
@@ -68,6 +65,7 @@ const IN_SIMULATION = { reportedIn: 'src/api/launch/simulated/open-learning.ts' 
 const IN_EMBEDDED_ENGINE = { reportedIn: 'src/island/trainer/embedded-engine.ts' };
 const IN_PYTORCH_ENGINE = { reportedIn: 'src/island/node/trainer/pytorch-engine.ts' };
 
+const IN_PYTHON_LOOP = { reportedIn: 'src/island/node/loop/python-loop.ts' };
 const IN_LOAD_STATE = { reportedIn: 'src/coordinator/run/lifecycle/load-state.ts' };
 const IN_SLICED_EXCHANGE = { reportedIn: 'src/coordinator/server/sliced-exchange.ts' };
 const IN_HAND_OVER = { reportedIn: 'src/coordinator/features/hand-over/server.ts' };
@@ -158,20 +156,14 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       ['browser-island', 'python-island'],
       'only a full island can be a learner or a rollout island',
       USE_FULL_ISLAND,
-      { reportedIn: 'src/coordinator/features/rl/server.ts', unless: 'rl' },
+      { reportedIn: 'src/coordinator/features/rl/server.ts' },
     ),
-  ],
-
-  analytics: [
-    refuses('python-island', 'Python islands do not answer federated queries', USE_FULL_ISLAND, {
-      reportedIn: 'python/src/heliotrope/island/state_machine.py',
-    }),
   ],
 
   external: [
     refuses(
       'butterfly',
-      '{setting} needs full islands, but only Python islands train an external model, and they upload to the coordinator',
+      "each training loop loads its own data, but with {setting} islands would see each other's updates",
       REMOVE,
     ),
     refuses(
@@ -210,9 +202,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       { reportedIn: 'src/coordinator/config/classifier-job.ts' },
     ),
     ...NOT_FOR_EXAMPLES,
-    refuses('python-island', 'Python islands do not train pretrained classifiers', USE_FULL_ISLAND, {
-      reportedIn: 'src/coordinator/server/capabilities.ts',
-    }),
   ],
 
   dpo: [
@@ -280,7 +269,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     fallsBackWith('verification', 'verified islands upload to the host, which recomputes their updates', NONE),
     fallsBackWith('relay', 'islands behind a relay upload to the relay', JOIN_DIRECTLY),
     fallsBackWith('browser-island', 'browser islands cannot open a port, so they upload to the host', USE_FULL_ISLAND),
-    fallsBackWith('python-island', 'Python islands upload to the host', USE_FULL_ISLAND, { unless: 'gather' }),
     fallsBackWith(
       'no-peer-port',
       'islands that open no port, or that train on their own files, upload to the host',
@@ -468,9 +456,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'outer.shareMomentumEvery needs the whole momentum at once, but {setting} holds most of it back',
       CHOOSE_ONE,
     ),
-    refuses('python-island', 'Python islands do not exchange optimizer state', USE_FULL_ISLAND, {
-      reportedIn: 'python/src/heliotrope/island/state_machine.py',
-    }),
+    refuses('python-island', 'Python islands do not exchange optimizer state', USE_FULL_ISLAND, IN_PYTHON_LOOP),
   ],
 
   'low-precision': [
@@ -584,7 +570,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       "a verified island must use the run's codec, since a coarser one could hide skipped work",
       NONE,
     ),
-    offWith('python-island', "Python islands always use the run's codec", USE_FULL_ISLAND, { unless: 'thin-link' }),
   ],
   'slow-downlinks': [
     offWith('secure-aggregation', '{key} needs the masks of all islands, so every round waits for the slowest', NONE),
@@ -626,23 +611,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
   ],
   'energy-plan': [
-    offWith('python-island', 'Python islands send no forecast and follow no plan', USE_FULL_ISLAND, { unless: 'plan' }),
     offWith(
       'browser-island',
       "browser islands send no forecast, and follow only their visitor's rules",
       USE_FULL_ISLAND,
     ),
     offWith('simulation', 'simulated islands have no planner', 'Use `heliotrope train`.', IN_IGNORED_KEYS),
-  ],
-  'result-download': [
-    offWith('python-island', 'Python islands do not download the finished model', USE_FULL_ISLAND, {
-      unless: 'result',
-    }),
-  ],
-  'site-validation': [
-    offWith('python-island', 'Python islands hold out none of their own examples', USE_FULL_ISLAND, {
-      unless: 'holds-out',
-    }),
   ],
 
   mixture: [
@@ -720,9 +694,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'Start the relay without --merges: its islands then take part only in the global merge.',
       { reportedIn: 'src/exchange/relay/relay.ts' },
     ),
-    offWith('python-island', 'Python islands behind a relay take part only in the global merge', USE_FULL_ISLAND, {
-      unless: 'regional',
-    }),
   ],
 
   'embedded-engine': [
@@ -747,12 +718,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     }),
   ],
   'python-island': [
-    refuses(['scaffold', 'personal', 'dp-sgd'], 'only full islands implement {setting}', USE_FULL_ISLAND, {
-      reportedIn: 'python/src/heliotrope/builtin/trainer.py',
-    }),
-    refuses('private-examples', 'Python islands read only text with --data', 'Join with `heliotrope join --data`.', {
-      reportedIn: 'python/src/heliotrope/builtin/data/island_data.py',
-    }),
+    refuses(
+      ['scaffold', 'personal', 'dp-sgd'],
+      'only full islands implement {setting}',
+      USE_FULL_ISLAND,
+      IN_PYTHON_LOOP,
+    ),
   ],
 
   simulation: [

@@ -250,13 +250,11 @@ const CIRCUMSTANCES = {
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },
   'spike-recovery': { name: 'rollback after a loss spike', when: 'Automatic if the validation loss stays high' },
   'batch-splitting': { name: 'batch splitting', when: 'Automatic if a batch does not fit in memory' },
-  'result-download': { name: 'download of the result', when: 'Automatic for the sites of a run with private data' },
   'private-text': { name: 'private text', when: '`data.private` with text that each site gives to `join --data`' },
   'private-examples': {
     name: 'private tables, images or preference pairs',
     when: '`data.private` with a table or image model, or with DPO',
   },
-  'site-validation': { name: 'validation on sites', when: 'Automatic for private tables and images' },
   'regional-averaging': { name: 'regional averaging', when: '`heliotrope relay --merges` above 1' },
   'no-peer-port': { name: 'island without a peer port', when: '`join --no-listen` or `join --data`' },
   webgpu: { name: 'WebGPU', when: 'The embedded engine or a browser island on a GPU' },

@@ -50,8 +50,8 @@ it.each([
 });
 
 it('refuses an island with files of its own only where the run file says so', async () => {
-  const hello = { host: 'process' as const, software: 'heliotrope 0.7.0', capabilities: [...CAPABILITIES] };
-  const withData = { ...hello, capabilities: CAPABILITIES.filter((name) => name !== 'hand-over' && name !== 'ranges') };
+  const hello = { capabilities: [...CAPABILITIES] };
+  const withData = { capabilities: CAPABILITIES.filter((name) => name !== 'ranges') };
   const runWith = async (allowLocalData: boolean) =>
     (await setupOf({ ...PUBLIC, islands: 1, keys: { publish: { page: { allowLocalData } } } })).settings;
   const [refusing, allowing] = [await runWith(false), await runWith(true)];

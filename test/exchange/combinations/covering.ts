@@ -21,8 +21,6 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'strategy-compression': 'stands for upload compression, which the runs have',
   'adaptive-compression': 'starts by itself, and no run asserts that it did',
   'slow-downlinks': 'starts by itself, and no run asserts that it did',
-  'result-download': 'starts by itself, and no run asserts that it did',
-  'site-validation': 'starts by itself, and no run asserts that it did',
   'browser-island': 'needs a browser for each run',
   'private-examples': 'stands for two other features, which the runs have',
   'private-text': 'stands for two other features, which the runs have',

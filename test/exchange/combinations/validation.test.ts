@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { combinationNotices } from '../../../src/coordinator/config/checks/combination-checks.ts';
@@ -128,12 +128,7 @@ describe('an island that joins', () => {
     isRelayed: false,
     isLocal: false,
   };
-  const versions = readFileSync(path.join(ROOT, 'python/src/heliotrope/protocol/versions.py'), 'utf8');
-  const python: JoiningIsland = {
-    ...full,
-    software: 'heliotrope-python 0.7.0',
-    capabilities: CAPABILITIES.filter((name) => versions.includes(`"${name}",`)),
-  };
+  const python: JoiningIsland = { ...full, software: 'heliotrope-python 0.8.0' };
   const browser: JoiningIsland = { ...full, host: 'tab' };
   const verified = { ...full, isVerified: true };
   const relayed = { ...full, isRelayed: true };
@@ -149,12 +144,8 @@ describe('an island that joins', () => {
     [['butterfly'], relayed, [/upload to the relay/]],
     [['butterfly'], browser, [/browser islands cannot open a port/]],
     [['butterfly'], withoutPort, [/islands that open no port/]],
-    [['butterfly'], python, [/Python islands upload to the host/, SLOW_LINKS]],
     [['energy-plan'], browser, [/^Energy plan is off for some islands: browser islands/]],
-    [['energy-plan'], python, [SLOW_LINKS, /^Energy plan is off for some islands: Python islands/]],
-    [['energy-plan'], { ...python, capabilities: [...CAPABILITIES] }, []],
-    [['classifier', 'private-data'], python, [SLOW_LINKS, /^Download of the result is off/, /^Validation on sites/]],
-    [[], { ...python, isRelayed: true }, [SLOW_LINKS, /^Regional averaging is off/]],
+    [['butterfly', 'energy-plan'], python, []],
     [['external'], { ...python, isLocal: true }, []],
     [['secure-aggregation'], full, [/^Adaptive compression is off: /, /^Slow-downlink handling is off: /]],
     [['sampling'], full, [/^Adaptive compression is off: /, /^Slow-downlink handling is off: /]],
@@ -168,12 +159,6 @@ describe('an island that joins', () => {
     expect(() => joinNotices(jobWith(), { ...python, isVerified: true })).toThrow(
       expect.objectContaining({ code: 'HELIO-4006', what: expect.stringMatching(/a Python island does not record/) }),
     );
-  });
-
-  it('lacks each capability that would lift a restriction of the Python island', () => {
-    const lifting = CONFLICTS.flatMap(({ others, unless }) => (others.includes('python-island') && unless) || []);
-    expect(python.capabilities).toContain('receipts');
-    expect(lifting.filter((name) => python.capabilities.includes(name))).toEqual([]);
   });
 });
 

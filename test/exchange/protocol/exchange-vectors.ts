@@ -110,7 +110,8 @@ function callsOf(settings: ExchangeSettings, seed: number) {
         return { call: 'contribute', fragment, numbers, round: rounds[fragment]!, form, sha256: hashOf(payload) };
       }
       case 'receive': {
-        const codec = DOWN[draw(DOWN.length)]!;
+        // A run with a dense upload codec may have slices, which only dense codecs can encode.
+        const codec = DOWN[draw(DOWN.length - (settings.upCodec.startsWith('top-') ? 0 : 1))]!;
         versions[fragment]!.push(version);
         const parameters = island.receive(fragment, version, encoded(codec, fragment, numbers), round);
         return { call: 'receive', fragment, version, numbers, codec, round, sha256: hashOf(parameters) };

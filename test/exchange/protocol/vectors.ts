@@ -24,7 +24,6 @@ import { type Receipt, receiptText } from '../../../src/exchange/protocol/receip
 import { sliceHash, slicesHash } from '../../../src/exchange/protocol/slices.ts';
 import { batchVectors } from './batch-vectors.ts';
 import { butterfly } from './butterfly-vectors.ts';
-import { decisions } from './decision-vectors.ts';
 import { exchange, factored } from './exchange-vectors.ts';
 import { privacy } from './privacy-vectors.ts';
 import { secureSum } from './secure-sum-vectors.ts';
@@ -54,7 +53,6 @@ export async function vectors(): Promise<Readonly<Record<string, unknown>>> {
     'secure-sum': secureSum(),
     privacy: await privacy(),
     butterfly: await butterfly(TEST_KEY),
-    decisions: decisions(),
   };
 }
 

@@ -72,6 +72,6 @@ it('takes all cards of the largest discrete model', () => {
 it('installs every dependency of the Python package and its hf extra', () => {
   const lines = readFileSync('python/pyproject.toml', 'utf8').match(/^(dependencies|hf) = .*$/gm)!;
   const needed = [...lines.join().matchAll(/"([\w-]+)/g)].map(([, name]) => name);
-  expect(needed).toContain('websockets');
+  expect(needed).toContain('safetensors');
   expect(['torch', ...PACKAGES.map((pin) => pin.split('==')[0])]).toEqual(expect.arrayContaining(needed));
 });

@@ -24,6 +24,8 @@ _PLACES = (
     (_AROUND, "src/cli/main.ts" if (_AROUND / "tsconfig.json").is_file() else "dist/cli/main.js"),
 )
 _NODE = "node_modules/node/bin/node" + (".exe" if _platform.IS_WINDOWS else "")
+# See bin/runtime.mjs.
+_DOWNLOADED_NODE = _NODE.replace("node_modules/node", ".runtime/*/node-26")
 # As in package.json.
 _MIN_NODE = (26, 10)
 # As in the extras of pyproject.toml.
@@ -53,26 +55,27 @@ def find_island() -> list[str]:
 
     :raises HelioError: HELIO-1006 if there is no Node to run it
     """
-    if not os.environ.get("HELIOTROPE_COMMAND"):
-        for folder, entry in _PLACES:
-            if (folder / entry).is_file():
-                return _command(
-                    folder / _NODE if (folder / _NODE).is_file() else _installed_node(), folder / entry
-                )
+    places = [] if os.environ.get("HELIOTROPE_COMMAND") else _PLACES
+    for folder, entry in ((folder, entry) for folder, entry in places if (folder / entry).is_file()):
+        own = (*folder.glob(_NODE), *folder.glob(_DOWNLOADED_NODE))
+        if node := next(iter(own), None) or _installed_node():
+            return _command(node, folder / entry)
+        if _platform.find_command("heliotrope") is None:
+            raise HelioError(
+                "HELIO-1006",
+                f"Joining a run needs Node {_MIN_NODE[0]}.{_MIN_NODE[1]} or later on rank 0, "
+                "and there is none on PATH.",
+                "Install this platform's wheel, which includes Node, or Node: https://nodejs.org/download",
+            )
     return find_program("Joining a run")
 
 
-def _installed_node() -> Path:
+def _installed_node() -> Path | None:
     node = shutil.which("node")
-    version = subprocess.run([node, "--version"], capture_output=True, text=True).stdout if node else ""
-    if node is not None and tuple(map(int, re.findall(r"\d+", version))) >= _MIN_NODE:
-        return Path(node)
-    found = f"{node} is {version.strip() or 'not working'}" if node else "there is no `node` on PATH"
-    raise HelioError(
-        "HELIO-1006",
-        f"Joining a run needs Node {_MIN_NODE[0]}.{_MIN_NODE[1]} or later on rank 0, but {found}.",
-        "Install the wheel for this platform, which includes Node, or Node itself: https://nodejs.org/download",
-    )
+    if node is None:
+        return None
+    version = subprocess.run([node, "--version"], capture_output=True, text=True).stdout
+    return Path(node) if tuple(map(int, re.findall(r"\d+", version))) >= _MIN_NODE else None
 
 
 def with_shipped_paths(text: str) -> str:

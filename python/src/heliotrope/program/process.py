@@ -36,13 +36,8 @@ class CommandError(HelioError):
     """An error that the program has reported, with its exit status."""
 
     def __init__(self, body: Mapping[str, Any], exit_status: int) -> None:
-        super().__init__(body["code"], body["what"], body["remedy"], body.get("subcode"))
-        self._exit_status = exit_status
+        super().__init__(body["code"], body["what"], body["remedy"], body.get("subcode"), exit_status)
         self.add_note(f"Error code: {self.code}")
-
-    @property
-    def exit_status(self) -> int:
-        return self._exit_status
 
 
 class Process:

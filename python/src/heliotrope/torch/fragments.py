@@ -51,8 +51,8 @@ class Piece:
         return tensors[self.region][self.shared.in_local]
 
 
-# The result of `scatter`, or of `received`.
-Values = Sequence[tuple[Piece, torch.Tensor]] | Mapping[str, torch.Tensor]
+# The result of `scatter`.
+Values = Sequence[tuple[Piece, torch.Tensor]]
 
 
 class ModelFragments:
@@ -163,11 +163,10 @@ class ModelFragments:
         self.gather([span], {} if into is None else {span: into})
         return True
 
-    def received(self, fragment: int, parameters: Floats | None) -> dict[str, torch.Tensor]:
-        """:meth:`scatter` for a whole fragment, which only rank 0 passes, and tensors of one region each."""
+    def received(self, fragment: int, parameters: Floats | None) -> Values:
+        """:meth:`scatter` for a whole fragment, which only rank 0 passes."""
         span = self._whole(fragment)
-        pieces = self.scatter([span], {} if parameters is None else {span: parameters})
-        return {piece.tensor.name: values for piece, values in pieces}
+        return self.scatter([span], {} if parameters is None else {span: parameters})
 
     @torch.no_grad()
     def write(
@@ -179,25 +178,14 @@ class ModelFragments:
         """θ ← share · θ + (1 − share) · global, or θ ← global + share · (θ − moved_from).
 
         Statistics are replaced: a difference added to a variance could make it negative."""
-        origins = [] if moved_from is None else self._as_pieces(moved_from)
-        for number, (piece, values) in enumerate(self._as_pieces(new)):
+        for number, (piece, values) in enumerate(new):
             local = self.local(piece)
             if piece.tensor.statistic or (moved_from is None and share == 0):
                 local.copy_(values)
             elif moved_from is not None:
-                local.sub_(origins[number][1].to(local.device)).mul_(share).add_(values.to(local.device))
+                local.sub_(moved_from[number][1].to(local.device)).mul_(share).add_(values.to(local.device))
             else:
                 local.mul_(share).add_(values.to(local.device), alpha=1 - share)
-
-    def _as_pieces(self, values: Values) -> Sequence[tuple[Piece, torch.Tensor]]:
-        if not isinstance(values, Mapping):
-            return values
-        return [
-            (Piece(tensor, 0, shared), values[tensor.name])
-            for tensor in map(self._tensors.__getitem__, values)
-            for region in self._regions[self._ranks.rank][tensor.name]
-            for shared in intersections(tensor.shape, region, 0, tensor.elements)
-        ]
 
     def _whole(self, fragment: int) -> Span:
         return Span(fragment, 0, self._fragments[fragment].elements, 0)

@@ -6,8 +6,7 @@ import { HelioError } from '../../../util/errors.ts';
 import { PACKAGE_FOLDER, PIP_INSTALL } from '../../../util/package.ts';
 
 /** Locates the packages without importing them: importing PyTorch takes seconds. */
-const PROBE =
-  'import importlib.util as u, sys; sys.exit(not all(map(u.find_spec, ("torch", "cryptography", "numpy", "websockets"))))';
+const PROBE = 'import importlib.util as u, sys; sys.exit(not all(map(u.find_spec, ("torch", "numpy", "safetensors"))))';
 
 /**
  * The Python interpreter for Python islands: HELIOTROPE_PYTHON, else the one that `npm run pytorch` installed, else the

@@ -7,8 +7,6 @@ import {
   refusalError,
   restrictionsAmong,
 } from '../../../exchange/combinations/lookup.ts';
-import { holdsOutOwn } from '../../../exchange/protocol/run-file/job.ts';
-import { offersResult } from '../../../exchange/protocol/run-file/publish.ts';
 import type { Job } from '../../../exchange/protocol/run-file/run-file.ts';
 import { runKindOf } from '../../../exchange/protocol/run-file/run-kind.ts';
 import type { FeatureContext } from '../../server/context.ts';
@@ -49,9 +47,7 @@ export function joinNotices(job: Job, island: JoiningIsland): readonly string[] 
   if (runKindOf(job).name === 'analytics') return [];
   const traits = traitsOf(island);
   const automatic = automaticFeaturesOf(job, island);
-  const conflicts = conflictsOf(job, [...traits, ...automatic]).filter(
-    ({ unless }) => unless === undefined || !island.capabilities.includes(unless),
-  );
+  const conflicts = conflictsOf(job, [...traits, ...automatic]);
   const hasAny = (conflict: FoundConflict, ids: readonly CircumstanceId[]): boolean =>
     ids.some((id) => involves(conflict, id));
   const refusal = conflicts.find(
@@ -74,7 +70,7 @@ function traitsOf({ host, software, capabilities, isVerified, isRelayed }: Joini
   return [
     ...where(isBrowser, 'browser-island'),
     ...where(isPython, 'python-island'),
-    ...where(!isBrowser && !isPython && !capabilities.includes('gather'), 'no-peer-port'),
+    ...where(!isBrowser && !capabilities.includes('gather'), 'no-peer-port'),
     ...where(isVerified, 'verification'),
     ...where(isRelayed, 'relay'),
   ];
@@ -82,12 +78,9 @@ function traitsOf({ host, software, capabilities, isVerified, isRelayed }: Joini
 
 /** The features without a run-file key that would apply to this island. */
 function automaticFeaturesOf(job: Job, { isLocal, isRelayed }: JoiningIsland): readonly CircumstanceId[] {
-  // The islands of an external run already hold its model.
   return [
     ...where(!isLocal, 'adaptive-compression', 'slow-downlinks'),
     ...where(isRelayed, 'regional-averaging'),
     ...where(job.inner.dropout > 0, 'batch-splitting'),
-    ...where(runKindOf(job).name === 'built-in' && offersResult(job), 'result-download'),
-    ...where(holdsOutOwn(job), 'site-validation'),
   ];
 }

@@ -6,14 +6,11 @@ import { defaultInvitationLink } from '../../../host/listener/addresses.ts';
 import type { HostPort } from '../../../host/listener/port.ts';
 import { Refused } from '../../../host/listener/refused.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { renamePath } from '../../../util/platform/files.ts';
 import { runArgument } from '../../../util/run-argument.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import type { AwaitedRun } from '../lifecycle/open-run.ts';
-import { IN_THIS_PROCESS, type Preparer } from '../lifecycle/preparer.ts';
-import { matchedModelIn, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import {
   type DescriptionAnswer,
@@ -22,14 +19,13 @@ import {
   requireInvited,
   takeDescription,
 } from './model-description.ts';
-import { declaredUploadOf, receiveModel } from './receive-model.ts';
 
 /** Retry delays for islands: while no island is uploading the model, and while one is. */
 const RETRY_AFTER_S = 3;
 const UPLOADING_RETRY_AFTER_S = 10;
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** A run that waits for its first island to upload the model as a safetensors file (`PUT /v1/runs/RUN/model`). */
+/** A run that waits for its first island to upload the model as a safetensors file (`POST /v1/runs/RUN/model`). */
 export class AwaitedModel {
   /** The invitation link. The first island to use it is asked for the model. */
   readonly invitation: string;
@@ -87,27 +83,7 @@ export class AwaitedModel {
     this.#given.resolve(undefined);
   }
 
-  /** Accepts weights without a model description. @throws Refused if rejected; the run keeps waiting */
-  take(request: IncomingMessage, preparer: Preparer = IN_THIS_PROCESS): Promise<void> {
-    const { folder } = this.#opened;
-    return this.#receive(request, async () => {
-      const part = partIn(folder);
-      try {
-        const announced = await declaredUploadOf(request, folder);
-        this.#port.listener.expectBody(request.socket);
-        await receiveModel(request, announced, part);
-        const prepared = await prepareUploaded(this.#opened, part, preparer);
-        // Delete any stale model description, left by a host that was killed before it had accepted the upload.
-        rmSync(matchedModelIn(folder), { force: true });
-        renamePath(part, uploadedModelIn(folder));
-        this.#begin(prepared);
-      } finally {
-        rmSync(part, { force: true });
-      }
-    });
-  }
-
-  /** Like {@link take}, for an island that describes its model. */
+  /** @throws Refused if the model is rejected; the run keeps waiting */
   describe(request: IncomingMessage, match?: ModelMatcher): Promise<DescriptionAnswer> {
     const { folder, awaits } = this.#opened;
     return this.#receive(request, () =>
@@ -163,33 +139,18 @@ export const uploadInProgressError = (): Refused =>
     UPLOADING_RETRY_AFTER_S,
   );
 
-/** Validates an uploaded model before the run adopts it. */
-async function prepareUploaded(
-  { awaits, folder }: AwaitedRun,
-  place: string,
-  preparer: Preparer,
-): Promise<PreparedRun> {
-  try {
-    return await preparer.prepareExternal(awaits, folder, { place, origin: 'parameters' }, false);
-  } catch (error) {
-    if (!(error instanceof HelioError)) throw error;
-    throw new Refused(422, error.code, error.what.replaceAll(place, 'The model'), error.remedy);
-  }
-}
-
 /** How long a rejected client may keep sending. Some clients read the response only after sending the whole body. */
 const DRAIN_TIMEOUT_MS = 10_000;
 
-/** Responds to a model upload: 201, 200 with the reply to a description, or a problem document (RFC 9457). */
+/** Responds to a model upload: 200 with the answer, or a problem document (RFC 9457). */
 export async function handleModelUpload(
   request: IncomingMessage,
   response: ServerResponse,
-  upload: Promise<DescriptionAnswer | undefined>,
+  upload: Promise<DescriptionAnswer>,
 ): Promise<void> {
   try {
     const answer = await upload;
-    if (answer === undefined) response.writeHead(201).end();
-    else response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(answer));
+    response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(answer));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     const { status, code, what, remedy, retryAfterS } = error;

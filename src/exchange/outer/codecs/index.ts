@@ -6,10 +6,9 @@
  *    value). Any other kind also needs cases in `CodecName`, `CodecParts` and `codecParts`.
  * 2. Dense: add it to `coderOf`, `BITS` and `SCALED` in numbers.ts. Inner loops go in kernels/codecs.ts and `Loops`
  *    (`npm run kernels`). Other kinds: implement `Codec` (codec.ts) as top.ts does, and add a case below.
- * 3. In python/src/heliotrope, add the name to the patterns in protocol/frames.py and codecs/__init__.py, and the
- *    implementation to `CODERS` in codecs/coders.py (dense) or to `codec_for`.
+ * 3. Dense: sharded ranks encode too, so add it to `CODERS` in python/src/heliotrope/codecs/coders.py.
  * 4. Specify its bytes, with a test vector, in docs/reference/protocol.md. Add it to the tables of
- *    test/exchange/outer/codecs.test.ts and python/tests/codecs/sending.py, and if dense to the reference codecs beside them.
+ *    test/exchange/outer/codecs.test.ts and, if dense, to the reference codecs there and in python/tests/codecs.
  * 5. Run `npm run schema` and `npm run vectors`; Python is tested against those vectors. Dense codecs are included
  *    automatically, and others are listed in test/exchange/protocol/vectors.ts.
  *

@@ -1,6 +1,6 @@
 /**
- * The entries of a site's privacy ledger (docs/guides/federation-site.md#privacy-ledger). This is a stored format, which
- * Python islands write too. `data` has a data set's paths and hashes, and a release's `data` is the `id` of such an
+ * The entries of a site's privacy ledger (docs/guides/federation-site.md#privacy-ledger). This is a stored
+ * format. `data` has a data set's paths and hashes, and a release's `data` is the `id` of such an
  * entry. The releases are further DP-SGD `steps`, a `round` of site-level DP, an `answer` with `steps` noisy statistics,
  * and a `plain` run or query without noise.
  */

@@ -33,7 +33,7 @@ export class LedgerFile {
     this.#head = path.join(folder, 'ledger.head');
   }
 
-  /** Excludes other processes, also Python islands. Hold it around `readNew` and `append`. @returns the release */
+  /** Excludes other processes. Hold it around `readNew` and `append`. @returns the release */
   lock(): () => void {
     for (let attempt = 1; ; attempt++) {
       try {

@@ -10,7 +10,6 @@ import { readRecord } from '../../../util/json-file.ts';
 import { renamePath } from '../../../util/platform/files.ts';
 import { fingerprintOf, VerifiedBases } from './verified-bases.ts';
 
-/** The Python island shares this folder and its rules (`connection/base_cache.py`). */
 const ENTRY = /^([0-9a-f]{64})\.safetensors$/;
 const DOWNLOAD = /^[0-9a-f-]+\.part$/;
 /** Marks the files of a base that belongs to one tenant. */

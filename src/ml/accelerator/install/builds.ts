@@ -52,14 +52,12 @@ export interface BuildChoice {
 export const PACKAGES: readonly string[] = [
   'accelerate==1.16.0',
   'bitsandbytes==0.51.0',
-  'cryptography==51.0.1',
   'numpy==2.6.0',
   'peft==0.22.0',
   'pillow==13.1.0',
   'safetensors==0.8.0',
   'tokenizers==0.23.3',
   'transformers==5.27.1',
-  'websockets==17.4',
 ];
 
 /**

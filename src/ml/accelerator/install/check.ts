@@ -27,7 +27,7 @@ const CHECK_IMPORTS = `
 import platform, sys
 if sys.version_info < (3, ${MIN_PYTHON}):
     sys.exit(f"it has Python {platform.python_version()}, and Heliotrope needs 3.${MIN_PYTHON} or later")
-import cryptography, numpy, safetensors, torch, websockets
+import numpy, safetensors, torch
 if (torch.ones(2, 2) @ torch.ones(2, 2)).sum().item() != 8:
     sys.exit("a matrix product gave a wrong result")
 print(torch.__version__, platform.python_version())

@@ -39,7 +39,7 @@ const RETRY = 'Run `heliotrope pytorch install` to try again; finished downloads
 export const isCurrent = (installed: Installed, build: Build): boolean =>
   installed.build.id === build.id &&
   installed.build.version === build.version &&
-  installed.packages.join() === PACKAGES.join();
+  missingPackages(installed).length === 0;
 
 /**
  * Installs the planned build into a new environment, checks it, and only then replaces the previous one. If another
@@ -80,8 +80,11 @@ export const missingPackages = ({ packages }: Installed): readonly string[] =>
   PACKAGES.filter((pin) => !packages.includes(pin));
 
 /** Adding a package is safe while islands use the environment; replacing one is not. */
-export const isUpgradable = (installed: Installed): boolean =>
-  missingPackages(installed).length > 0 && installed.packages.every((pin) => PACKAGES.includes(pin));
+export function isUpgradable(installed: Installed): boolean {
+  const nameOf = (pin: string): string => pin.split('==')[0]!;
+  const missing = missingPackages(installed).map(nameOf);
+  return missing.length > 0 && !installed.packages.some((pin) => missing.includes(nameOf(pin)));
+}
 
 /**
  * Adds the missing packages to the current environment, which saves downloading PyTorch again.

@@ -11,9 +11,10 @@ import { Relay } from '../../../../src/exchange/relay/relay.ts';
 import { RunHost } from '../../../../src/host/host.ts';
 import { runIsland } from '../../../../src/island/node/run-island.ts';
 import { openSafetensors } from '../../../../src/ml/tensor/safetensors-file.ts';
+import { inMemory, type TensorSource } from '../../../../src/ml/tensor/tensor-source.ts';
 import { relayOptions } from '../../../exchange/relay/relay-options.ts';
 import { hostOptions } from '../../../host/host-options.ts';
-import { encodeSafetensors } from '../../../shared/safetensors-in-memory.ts';
+import { describedModel } from '../../../shared/synthetic-island.ts';
 import { takePart } from './scripted-island.ts';
 
 /** A run file without weights, so the first island uploads the model. */
@@ -24,13 +25,16 @@ stop: { steps: 20 }
 checkpoints: { everyMerges: 1 }
 islands: 1`;
 
-const MODEL = encodeSafetensors(
-  new Map([
-    ['encoder.0.weight', { shape: [2, 3], data: Float32Array.of(1, 2, 3, 4, 5, 6) }],
-    ['scale', { shape: [], data: Float32Array.of(7) }],
-    ['embed.weight', { shape: [4, 2], data: new Float32Array(8) }],
-  ]),
-);
+function fileOf(tensors: Record<string, TensorSource>): Uint8Array {
+  const file = describedModel(new Map(Object.entries(tensors)));
+  return file.subarray(0, file.length);
+}
+const MODEL = fileOf({
+  'embed.weight': inMemory([4, 2], new Float32Array(8)),
+  'encoder.0.weight': inMemory([2, 3], Float32Array.of(1, 2, 3, 4, 5, 6)),
+  scale: inMemory([], Float32Array.of(7)),
+});
+const TAKEN = { status: 200, body: '{"state":"taken"}' };
 
 let folder = '';
 let host: RunHost;
@@ -66,7 +70,7 @@ function give(link: string, { bytes = MODEL, headers = {}, run, cutAt, until }: 
   const digest = createHash('sha256').update(bytes).digest('base64');
   return new Promise((resolve, reject) => {
     const put = request(`http://${addresses[0]}/v1/runs/${run ?? place}/model`, {
-      method: 'PUT',
+      method: 'POST',
       // A connection with an incomplete body cannot be reused.
       agent: false,
       headers: {
@@ -104,12 +108,12 @@ describe('a run whose first island uploads the model', () => {
     expect(await state()).toMatchObject({ state: 'preparing', standing: { reason: 'awaits-model' }, invitation: link });
     expect((await takePart(link)).end).toMatchObject({ kind: 'refused', code: 'HELIO-4010', retryAfterS: 3 });
 
-    expect(await give(link)).toMatchObject({ status: 201 });
-    expect(await give(link)).toMatchObject({ status: 409 });
+    expect(await give(link)).toMatchObject(TAKEN);
     await expect.poll(async () => (await state()).state).toBe('gathering');
+    expect(await give(link)).toMatchObject({ status: 200, body: '{"state":"settled"}' });
 
     const { end, welcome, preparation, heard } = await takePart(link);
-    expect([end, preparation]).toEqual(['finished', { kind: 'external' }]);
+    expect([end, preparation]).toEqual(['finished', { kind: 'external', fingerprint: '{}' }]);
     expect(welcome).toMatchObject({ data: { kind: 'private' }, job: { model: { architecture: 'external' } } });
     expect(welcome!.manifest.tensors.map(({ name, shape, role }) => [name, shape, role])).toEqual([
       ['embed.weight', [4, 2], 'embedding'],
@@ -144,12 +148,12 @@ describe('a run whose first island uploads the model', () => {
     expect([answer.status, answer.body]).toEqual([status, expect.stringMatching(why)]);
     expect(answer.body).not.toContain(folder);
     expect(readdirSync(path.join(folder, 'runs/given')).filter((file) => file.startsWith('initial'))).toEqual([]);
-    expect(await give(link)).toMatchObject({ status: 201 });
+    expect(await give(link)).toMatchObject(TAKEN);
   });
 
   it('rejects a model with fewer tensors than fragments', async () => {
     const link = await submit();
-    const bytes = encodeSafetensors(new Map([['one', { shape: [2], data: new Float32Array(2) }]]));
+    const bytes = fileOf({ one: inMemory([2], new Float32Array(2)) });
     expect(await give(link, { bytes })).toMatchObject({ status: 422, body: expect.stringContaining('fragments 2') });
     expect((await state()).standing.reason).toBe('awaits-model');
   });
@@ -165,7 +169,7 @@ describe('a run whose first island uploads the model', () => {
     await expect
       .poll(() => said)
       .toContainEqual(expect.stringContaining('is waiting for its first island to upload the model'));
-    expect(await give(link)).toMatchObject({ status: 201 });
+    expect(await give(link)).toMatchObject(TAKEN);
     await expect.poll(() => said).toContainEqual(expect.stringContaining('islands can now join'));
     await relay.close();
     await over;
@@ -179,12 +183,12 @@ describe('a run whose first island uploads the model', () => {
     await expect.poll(() => existsSync(part)).toBe(true);
     expect(await give(link)).toMatchObject({ status: 409, retryAfter: '10' });
     resolve();
-    expect(await first).toMatchObject({ status: 201 });
+    expect(await first).toMatchObject(TAKEN);
 
     const { invitation } = await host.submit({ file: RUN, name: 'cut' });
     await expect(give(invitation, { cutAt: 40 })).rejects.toThrow();
     // Retry until the host has noticed the aborted upload.
-    await expect.poll(async () => (await give(invitation)).status).toBe(201);
+    await expect.poll(async () => (await give(invitation)).status).toBe(200);
   });
 
   const beginAnew = async (): Promise<void> => {

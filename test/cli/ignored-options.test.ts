@@ -26,7 +26,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   community: `${ADDRESS} free operator maxJobs gridSources dataRoot store blobs peerAddress log exitOnStdinClose credits addCredits storageGb
     maxRunning shares suspend yes providers group uses days name retry requireStepChecks displayName email resultsGb
     memoryGb maxChats new dryRun removeCredits remove replace`,
-  join: 'selected simulatedHome siteClock runFolder config priority service',
+  join: 'loop selected simulatedHome siteClock runFolder config priority service',
   site: 'cap delta name data out threads reconnectTimeout timeout state html',
   deploy:
     'name gpus script island out image nodes cpus memory maxPrice namespace claim announce blobs store islandImage',

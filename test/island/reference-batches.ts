@@ -1,6 +1,7 @@
 /** Writes the batches of the reference runs to standard output, as `heliotrope-island` receives them. */
-import { seedOf } from '../../src/island/trainer/local-trainer.ts';
+
 import { dataShapeOf } from '../../src/island/node/trainer/pytorch-engine.ts';
+import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import { batchFrame } from '../../src/ml/pytorch/batch-frame.ts';
 import { frameHead } from '../../src/ml/pytorch/frames.ts';
 import { dataOf, ISLAND, jobOf, RUNS } from './training-reference.ts';

@@ -142,7 +142,8 @@ def test_parameters_and_statistics_merge_to_the_mean_weighted_by_examples(
     assert torch.allclose(saved["0.weight"], torch.tensor(8 * per_step), atol=1e-5)
     assert torch.allclose(saved["1.running_mean"], torch.tensor(80 * per_step), atol=1e-5)
     assert notice in capfd.readouterr().err
-    assert len(ledger(tmp_path / "north", "plain")) == 1
+    # The three loops share a home folder and name no data, so they count as one data set.
+    assert len(ledger(tmp_path / "sites", "plain")) == 1
 
 
 def test_a_site_that_requires_masks_or_has_a_cap_refuses_a_plain_run(

@@ -133,6 +133,7 @@ const rules = [
         'src/migrations/',
         'src/coordinator/config/run-file.ts',
         'src/coordinator/config/written-keys.ts',
+        'src/coordinator/recovery.ts',
         'src/coordinator/store/sql-store.ts',
         'src/coordinator/run/views/ended-run.ts',
         'src/ml/artifacts/archive/run-archive.ts',

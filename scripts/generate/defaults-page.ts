@@ -2,7 +2,7 @@
 import { TWO_BIT_COMPATIBLE_KEYS } from '../../src/coordinator/config/defaults/outer-defaults.ts';
 import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/coordinator/config/defaults/table-size-defaults.ts';
 import { keyLabel } from '../../src/coordinator/config/key-names.ts';
-import { elasticInnerSteps, fineTuneRates, GAIN_EXPONENT, pretrainingRates } from '../../src/exchange/outer/elastic.ts';
+import { elasticInnerSteps, GAIN_EXPONENT, pretrainingRates } from '../../src/exchange/outer/elastic.ts';
 import { totalStepsOf } from '../../src/exchange/protocol/run-file/job.ts';
 import type { Job } from '../../src/exchange/protocol/run-file/run-file.ts';
 import { ENCODER_TYPES, MODEL_TYPES, TRANSFORMERS_VERSION } from '../../src/ml/models/model-types.ts';
@@ -168,26 +168,6 @@ function newModelRates(): readonly string[] {
   );
 }
 
-function elasticRates(): readonly string[] {
-  const merges: readonly (readonly [label: string, islands: number, rounds?: number, innerSteps?: number])[] = [
-    ...[1, 2, 3, 4, 8].map((islands) => [String(islands), islands] as const),
-    ['4, in a run of 8 rounds', 4, 8],
-    ['4, in a run of 8 rounds of one step', 4, 8, 1],
-  ];
-  return section(
-    'Outer learning rate of a fine-tune',
-    'With `outer.elastic`, η and μ follow from the islands in each merge and from the inner optimizer.',
-    ['Islands in the merge', 'η with Muon', 'μ with Muon', 'η with AdamW', 'μ with AdamW'],
-    merges.map(([label, ...merge]) => [
-      label,
-      ...(['muon', 'adamw'] as const).flatMap((optimizer) => {
-        const { rate, momentum } = fineTuneRates(optimizer, ...merge);
-        return [rate, momentum].map(valueText);
-      }),
-    ]),
-  );
-}
-
 function elasticRounds(): readonly string[] {
   const islands = [2, 4, 8];
   return section(
@@ -231,7 +211,6 @@ export const defaultsPage = (): string =>
       fineTuneLengths,
       mergeRule,
       newModelRates,
-      elasticRates,
       elasticRounds,
       refusedModelTypes,
     ].flatMap((part) => part()),

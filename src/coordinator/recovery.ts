@@ -1,4 +1,5 @@
 import type { OuterRates } from '../exchange/outer/strategies.ts';
+import { unrecordedRates } from '../migrations/merge-rates.ts';
 import { HelioError } from '../util/errors.ts';
 import type { Effect, RunRecord } from './core/events.ts';
 import { afterMerge, initialState } from './core/lifecycle/phases.ts';
@@ -79,7 +80,11 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
     const decided = mergesOf(outcome);
     for (const [i, merge] of own.entries()) {
       const used = merge.what?.rates;
-      const rates = used === undefined ? decided[i]?.rates : used;
+      const { contributions = [], rates: today } = decided[i] ?? {};
+      const rates =
+        used === undefined
+          ? unrecordedRates(settings, contributions, today, outcome.state.schedule?.plan?.rounds)
+          : used;
       done.push(rates == null ? merge : { ...merge, rates });
     }
     if (outcome.effects.some(({ kind }) => kind === 'settle')) settledAfter.push(done.length);

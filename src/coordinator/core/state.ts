@@ -110,8 +110,12 @@ export interface RunSettings {
   /** The inputs that a resume must not change (`run/lifecycle/run-inputs.ts`). Only in stored sessions. */
   readonly inputs?: Readonly<Record<string, unknown>>;
   readonly mixture?: MixtureSettings;
-  /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
+  /** The inner optimizer of a fine-tune whose learning rate follows its islands (`outer.elastic`). */
   readonly elasticFineTune?: FineTuneOptimizer | undefined;
+  /** Updates count alike, and not by their tokens (`sharesOf`). */
+  readonly takesPlainMean?: true | undefined;
+  /** The run sets every island's optimizer and data, so an update with an unusual norm counts less. */
+  readonly discountsOutliers?: true | undefined;
   /** Set for reinforcement learning. `expectedIslands` then counts only the learners. */
   readonly rl?: true;
 }

@@ -157,7 +157,7 @@ export interface MergeRecord {
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
-  /** The outer rates that replaced the run's, or null. A record without the field is replayed with today's rule. */
+  /** The outer rates that replaced the run's, or null. Absent up to 0.7.0 (`migrations/merge-rates.ts`). */
   readonly rates?: OuterRates | null;
   /** Set if the blob holds the merged parameters instead of the pseudo-gradient. */
   readonly isCopy?: true;

@@ -1,7 +1,7 @@
 /**
- * The rule of `outer.elastic`: the outer step and the length of a round for any number of islands. The mean of N updates
- * moves no farther than one of them, but uses up N times the data, so the outer step has to make up the distance. The
- * constants are measured (docs/design/decisions.md, "Elastic merges").
+ * The rules of `outer.elastic` for any number of islands. The mean of N updates moves no farther than one of them, but
+ * uses up N times the data. A fine-tune makes up the distance with its inner learning rate, and a new model with its
+ * outer step. The constants are measured (docs/design/decisions.md).
  */
 import type { OuterSettings } from './settings.ts';
 
@@ -46,62 +46,35 @@ export function pretrainingRates(islands: number, gainExponent: number): OuterRa
   return { rate: twoDecimals(rate), momentum: twoDecimals(1 - rate / gain) };
 }
 
-/**
- * A steady update is amplified by η / (1 − μ) = islands ^ `gainExponent`, as far as `maxRate` allows. AdamW has a long
- * momentum of its own, and tolerates little more.
- */
-const FINE_TUNE = {
-  muon: { gainExponent: 0.65, maxMomentum: 0.7, maxRate: 1.1 },
-  adamw: { gainExponent: 0.35, maxMomentum: 0.2, maxRate: 1.3 },
-} as const;
-
-/** The factor by which merges of this many islands amplify a change that all of their updates have in common. */
-export const fineTuneGain = (optimizer: FineTuneOptimizer, islands: number): number =>
-  islands ** FINE_TUNE[optimizer].gainExponent;
-
-/** The default `outer.maxInnerRateFactor`. Higher factors were not measured. */
-export const MAX_INNER_RATE_FACTOR = 2;
+/** An island with at least this fraction of the fastest one's steps counts fully. Larger ratios were not measured. */
+const FULL_SHARE_SPEED = 1 / 4;
 
 /**
- * The factor of the inner learning rate. Islands that share the data multiply the batch and divide the steps, and a
- * stable outer step makes up for only part of that.
+ * Each island's weight in a fine-tune's merge. A faster island's update is already longer, so the mean is plain. A far
+ * slower island counts less, or a fast one would take long rounds at a high learning rate for little gain.
  */
-export const innerRateFactor = (islands: number, max: number): number =>
-  isLone(islands) ? 1 : twoDecimals(Math.min(max, Math.sqrt(islands)));
-
-/** Momentum takes this many rounds to pay off in full. A run with fewer gets a higher η in its place. */
-const MOMENTUM_ROUNDS = 32;
-/** Nesterov's step on islands that reach their optimum is stable for η < 2(1 + μ) / (1 + 2μ), which is above this. */
-const MAX_SHORT_RUN_RATE = 1.4;
-
-/**
- * A run of very few steps has rounds of one Muon step, whose norm is fixed. η then only scales the inner learning rate,
- * and may grow further with the square root of the batch, up to twofold.
- */
-const singleStepBoost = (islands: number, rounds: number): number =>
-  Math.min(2, Math.sqrt(islands)) ** Math.max(0, 1 - rounds / MOMENTUM_ROUNDS);
-
-/**
- * @param islands effective islands in the merge
- * @param rounds that the whole run would have at this round's length
- * @param innerSteps that length
- */
-export function fineTuneRates(
-  optimizer: FineTuneOptimizer,
-  islands: number,
-  rounds = MOMENTUM_ROUNDS,
-  innerSteps?: number,
-): OuterRates {
-  if (isLone(islands)) return PLAIN_AVERAGE;
-  const { maxMomentum, maxRate } = FINE_TUNE[optimizer];
-  const buildUp = Math.sqrt(Math.min(1, rounds / MOMENTUM_ROUNDS));
-  const momentum = maxMomentum * (1 - 1 / islands ** 2) * buildUp;
-  const limit = buildUp * maxRate + (1 - buildUp) * MAX_SHORT_RUN_RATE;
-  const rate = Math.min(limit, fineTuneGain(optimizer, islands) * (1 - momentum));
-  const boost = optimizer === 'muon' && innerSteps === 1 ? singleStepBoost(islands, rounds) : 1;
-  return { rate: twoDecimals(boost * rate), momentum: twoDecimals(momentum) };
+export function sharesOf(steps: readonly number[]): readonly number[] {
+  const full = FULL_SHARE_SPEED * steps.reduce((max, each) => Math.max(max, each), 1);
+  return steps.map((each) => Math.min(1, each / full));
 }
 
+/**
+ * The factor of a fine-tune's inner learning rate, with which a merge moves as far as one machine would in all the
+ * islands' steps. With the default outer step, it is the number of islands.
+ *
+ * @param steps each island's steps in the round
+ */
+export function innerRateFactor(
+  steps: readonly number[],
+  { rate, momentum, maxInnerRateFactor = 1 }: Pick<OuterSettings, 'rate' | 'momentum' | 'maxInnerRateFactor'>,
+): number {
+  const shares = sharesOf(steps);
+  const meanSteps = sumOf(steps.map((each, i) => each * shares[i]!)) / sumOf(shares);
+  const outerGain = Math.max(1, rate / (1 - momentum));
+  return twoDecimals(Math.min(maxInnerRateFactor, Math.max(1, sumOf(steps) / meanSteps / outerGain || 1)));
+}
+
+const sumOf = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0);
 const twoDecimals = (value: number): number => Number(value.toFixed(2));
 
 /**

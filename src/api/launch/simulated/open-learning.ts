@@ -117,13 +117,22 @@ export async function openLearning(
     dataOf,
     examplesOf: (shard) => counts?.[shard],
   };
-  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune, mixture, startsWarm } = settingsOf(
-    prepared,
-    {
-      gatherS: 0,
-      leaseS: leaseMs / 1_000,
-    },
-  );
+  const {
+    stop,
+    evaluation,
+    seed,
+    tokensPerStep,
+    measured,
+    work,
+    elasticFineTune,
+    takesPlainMean,
+    discountsOutliers,
+    mixture,
+    startsWarm,
+  } = settingsOf(prepared, {
+    gatherS: 0,
+    leaseS: leaseMs / 1_000,
+  });
   // All islands would compute the same validation loss, so it is computed once for each source.
   const parts = mixture?.sources.length ?? 1;
   return {
@@ -141,6 +150,8 @@ export async function openLearning(
         seed: seed!,
         work,
         elasticFineTune,
+        takesPlainMean,
+        discountsOutliers,
         ...(mixture && { mixture }),
         ...(startsWarm && { startsWarm }),
       },

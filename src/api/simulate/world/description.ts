@@ -40,7 +40,16 @@ export interface SimulatedRun {
     | Partial<
         Pick<
           RunSettings,
-          'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune' | 'mixture' | 'startsWarm'
+          | 'stop'
+          | 'evaluation'
+          | 'seed'
+          | 'measured'
+          | 'work'
+          | 'elasticFineTune'
+          | 'takesPlainMean'
+          | 'discountsOutliers'
+          | 'mixture'
+          | 'startsWarm'
         >
       >
     | undefined;

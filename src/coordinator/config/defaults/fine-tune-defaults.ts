@@ -1,6 +1,6 @@
 /** The learning rates of supervised and preference fine-tuning, which follow from the base model's width. */
 
-import { type FineTuneOptimizer, MAX_INNER_RATE_FACTOR } from '../../../exchange/outer/elastic.ts';
+import type { FineTuneOptimizer } from '../../../exchange/outer/elastic.ts';
 import { totalStepsOf } from '../../../exchange/protocol/run-file/job.ts';
 import type { Job, RunFile } from '../../../exchange/protocol/run-file/run-file.ts';
 import { interpolate, twoDigits } from './choice.ts';
@@ -14,7 +14,7 @@ const addsNoise = ({ inner, outer }: RunFile): boolean =>
 
 export const isPrivate = (file: RunFile): boolean => file.data?.private === true || addsNoise(file);
 
-/** The inner optimizer of a fine-tune to which the rates of `outer.elastic` apply; undefined for any other run. */
+/** The inner optimizer of a fine-tune whose learning rate follows its islands; undefined for any other run. */
 export function elasticFineTuneOf(
   run: Pick<RunFile, 'model' | 'rl'>,
   { elastic, adaptiveRates, optimizer = 'nesterov' }: Pick<RunFile['outer'], 'elastic' | 'adaptiveRates' | 'optimizer'>,
@@ -46,11 +46,20 @@ const isPlainFineTune = (file: RunFile): boolean =>
 const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
   width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;
 
-/** The default `outer.maxInnerRateFactor`. On narrow bases, a higher rate for Muon raises the loss (`bench gap`). */
-export const maxRateFactorOf = (file: RunFile, width: number | undefined): number =>
-  file.inner.optimizer === 'muon' && width !== undefined
-    ? twoDigits(interpolate(width, [NARROW / 2, 4 * NARROW], [1, MAX_INNER_RATE_FACTOR]))
-    : MAX_INNER_RATE_FACTOR;
+/** More islands were not measured. */
+const MAX_RATE_FACTOR = 8;
+/** At five to eight times its default learning rate, one machine diverges, and so would an island in a long round. */
+const CEILING_FACTOR = 4;
+
+/**
+ * The default `outer.maxInnerRateFactor`, which keeps the scaled learning rate below a ceiling. AdamW's customary rates
+ * are well below its best, so they may always grow in full.
+ */
+export function maxRateFactorOf(file: RunFile, rate: number, usualRate: number): number {
+  const customary = CUSTOMARY_RATES[file.model.lora ? 'lora' : 'full'][file.dpo ? 'dpo' : 'supervised'];
+  const ceiling = Math.max(CEILING_FACTOR * usualRate, MAX_RATE_FACTOR * customary);
+  return twoDigits(Math.min(MAX_RATE_FACTOR, Math.max(1, ceiling / rate)));
+}
 
 /** A LoRA run with fewer steps gets a higher learning rate with Muon, up to {@link MAX_SHORT_RUN_FACTOR} times. */
 const SHORT_RUN_STEPS = 72;

@@ -1,7 +1,6 @@
-import { fineTuneGain } from '../../../exchange/outer/elastic.ts';
 import { isEndless } from '../../../exchange/protocol/run-file/endless.ts';
 import { isExternal } from '../../../exchange/protocol/run-file/external.ts';
-import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../../exchange/protocol/run-file/inner.ts';
+import { DEFAULT_MUON_MOMENTUM } from '../../../exchange/protocol/run-file/inner.ts';
 import type { Job, RunFile } from '../../../exchange/protocol/run-file/run-file.ts';
 import { integer } from '../../../util/format.ts';
 import { because, type Choice, type Choices, GENERAL, isOwn, twoDigits } from './choice.ts';
@@ -10,7 +9,6 @@ import type { Facts } from './facts.ts';
 import {
   fineTuneRate,
   isFineTune,
-  isPrivate,
   MAX_MEASURED_WIDTH,
   maxRateFactorOf,
   NARROW,
@@ -82,12 +80,9 @@ export function innerDefaults(
   const optimizer = file.inner.optimizer!;
   const usualRate = defaultRate(optimizer, file, facts.width);
   const { rate = usualRate } = file.inner;
-  const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
-  const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
-  const mayScale = merging.sharesFineTune && hasDefaultStep && file.dpo === undefined && !isPrivate(file);
-  const usualFactor = mayScale ? maxRateFactorOf(file, facts.width) : 1;
-  const hasOwnRate = isOwn(rate, usualRate);
-  const sharers = Math.min(islands, (outer.maxInnerRateFactor ?? (hasOwnRate ? 1 : usualFactor)) ** 2);
+  const mayScale = merging.sharesFineTune && !merging.hasOwnStep;
+  const usualFactor = mayScale ? maxRateFactorOf(file, rate, usualRate) : 1;
+  const sharers = Math.min(islands, outer.maxInnerRateFactor ?? usualFactor, MAX_WARM_UP_SHARERS);
   const warmUpSteps = isFineTune(file)
     ? Math.max(1, Math.round(Math.min(WARM_UP_STEPS / sharers, steps / 10)))
     : Math.min(WARM_UP_STEPS, Math.floor(steps / 2));
@@ -111,28 +106,16 @@ export function innerDefaults(
       ? inner('a run without a step limit may stop at any time', { schedule: 'inverse-time' })
       : inner('the number of steps is known', { schedule: 'cosine' }),
     inner(`${WARM_UP_STEPS} steps, or fewer in a short run and where islands share them`, { warmUpSteps }),
-    mayScale && rateScaling(file, usualFactor, hasOwnRate),
+    mayScale &&
+      because('islands multiply the learning rate by their number, up to a ceiling', 'outer', {
+        maxInnerRateFactor: usualFactor,
+      }),
     optimizer === 'sgd' && inner("at SGD's high rates, it would shrink the weights too fast", { weightDecay: 0 }),
     outer.strategy === 'scaffold' &&
       inner('SCAFFOLD needs plain SGD, and its local gradients can be large', { sgdMomentum: 0, clipNorm: 10 }),
-    // All islands' updates have the decay in common. This was measured with the default outer step on shared data.
-    optimizer === 'muon' &&
-      isSharedLora &&
-      inner(`${DEFAULT_WEIGHT_DECAY}, divided by the gain of the outer step`, {
-        weightDecay: twoDigits(DEFAULT_WEIGHT_DECAY / fineTuneGain('muon', Math.min(islands, MAX_GAIN_ISLANDS))),
-      }),
     merging.isTuned && inner('tuned for a new model with this many islands', pretrainingDefaults(file, rate)),
     merging.twoBits && inner('tuned for 2-bit updates', twoBitInnerDefaults(file, merging.innerSteps, usualRate)),
   ];
-}
-
-function rateScaling({ inner: { rate }, outer, islands }: RunFile, factor: number, hasOwnRate: boolean): Choice {
-  const reason = factor > 1 ? 'several islands take fewer steps than one' : 'Muon gains nothing on so narrow a base';
-  if (!hasOwnRate) return because(reason, 'outer', { maxInnerRateFactor: factor });
-  // A community's job is planned for one island, and sets `handOver` to share its steps among any number.
-  const isLost = outer.maxInnerRateFactor === undefined && (islands > 1 || outer.handOver === true) && factor > 1;
-  const notice = `inner.learningRate ${rate} does not grow with the islands. If it was chosen for one machine, set \`outer.maxInnerRateFactor: ${factor}\`.`;
-  return because('inner.learningRate is set', 'outer', { maxInnerRateFactor: 1 }, isLost ? notice : undefined);
 }
 
 const MAX_RATE_FACTOR = 20;
@@ -215,3 +198,5 @@ function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number | un
 const MAX_MUON_RATE = 0.03;
 const ADAM_SHARE = 0.8;
 const WARM_UP_STEPS = 20;
+/** Each island's optimizer needs a few steps of its own. */
+const MAX_WARM_UP_SHARERS = 4;

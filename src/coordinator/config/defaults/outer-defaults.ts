@@ -1,6 +1,6 @@
 /** The `outer` section: the strategy's preset, adjusted to the run. */
 
-import { fineTuneRates, GAIN_EXPONENT, TARGET_ROUNDS } from '../../../exchange/outer/elastic.ts';
+import { GAIN_EXPONENT, PLAIN_AVERAGE, TARGET_ROUNDS } from '../../../exchange/outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../../exchange/outer/sampling.ts';
 import { isPlainRounds, type OuterSettings, roundsIn } from '../../../exchange/outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../../exchange/outer/strategies.ts';
@@ -60,7 +60,8 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const features = roundFeatures(file, preset, rule, facts.data !== undefined && !facts.hasBegun, isResolved(file));
   const optimizer = elasticFineTuneOf(file, { ...given, elastic: features.hasElasticRates }, file.inner.optimizer!);
   const isLone = isAuto && isFineTune(file) && islands === 1;
-  const step = isLone || (isAuto && optimizer) ? fineTuneRates(optimizer ?? 'adamw', islands) : undefined;
+  const isShared = isAuto && optimizer !== undefined && features.assignsWork;
+  const step = isLone || isShared ? PLAIN_AVERAGE : undefined;
   const { upCodec, downCodec, errorFeedback, rate, momentum } = preset;
   const privacy = given.differentialPrivacy;
   const sums = given.sampling === undefined ? rounds : maxRoundsPerIsland(given.sampling, islands, rounds);
@@ -85,7 +86,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
       outer("the strategy's, but at most one per layer and per step of a round", {
         fragments: Math.min(preset.fragments, file.model.layers ?? Infinity, innerSteps),
       }),
-    step !== undefined && outer('makes up for the data that several islands use in one round', step),
+    step !== undefined && outer("the plain mean of the islands' weights", step),
     isLone &&
       outer('a single island trains as an ordinary loop would', {
         ...step,
@@ -120,7 +121,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
     twoBits,
     hasShortRounds: twoBits && innerSteps === byLength && byLength < chooseSettings(shapeOf(file)).innerSteps,
     hasOwnStep: ownSetting(file, { ...preset, ...step }, STEP_KEYS) !== undefined,
-    sharesFineTune: isAuto && optimizer !== undefined && features.assignsWork && !isResolved(file),
+    sharesFineTune: isShared && !isResolved(file),
     isResolved: isResolved(file),
   };
 }

@@ -3,7 +3,7 @@
 import { CONFLICTS } from '../../../exchange/combinations/conflicts.ts';
 import { FEATURES, type FeatureId } from '../../../exchange/combinations/features.ts';
 import { withSetting } from '../../../exchange/combinations/lookup.ts';
-import { elasticInnerSteps, fineTuneRates } from '../../../exchange/outer/elastic.ts';
+import { elasticInnerSteps, PLAIN_AVERAGE } from '../../../exchange/outer/elastic.ts';
 import type { OuterSettings } from '../../../exchange/outer/settings.ts';
 import { codecParts } from '../../../exchange/protocol/codec-names.ts';
 import { isExternal } from '../../../exchange/protocol/run-file/external.ts';
@@ -147,14 +147,14 @@ export function roundFeatures(
   const isShortened = elasticInnerSteps(elastic, stop.totalSteps, islands) < elastic.innerSteps;
   const isElasticTune = isFineTune(file) && optimizer !== 'sgd';
   const unsuited = exact ?? rule.obstacle ?? obstacle(coarseCodecIn(file), 'it needs less outer momentum');
-  const step = isElasticTune && (outer.adaptiveRates !== false || islands === 1) && fineTuneRates(optimizer, islands);
+  const step = isElasticTune && (outer.adaptiveRates !== false || islands === 1) && PLAIN_AVERAGE;
   const ownStep = isElasticTune && ownSetting(file, { ...preset, ...step }, STEP_KEYS);
   const overruled =
     obstacle(ownStep, 'the outer step keeps the values that the file sets') ??
     (isShortened && !isMeasured ? ownRounds : undefined);
   // The rule was measured on language models whose islands all read the same kind of data.
   if (isElasticTune || rule.isTuned || rule.obstacle)
-    decide('elastic', true, 'elastic merging', 'the outer step follows the islands that train', unsuited ?? overruled);
+    decide('elastic', true, 'elastic merging', 'the rates follow the islands that train', unsuited ?? overruled);
   if (rule.obstacle) lose(rule.isSmall ? '2-bit updates' : 'the tuned inner settings', rule.obstacle);
 
   let hasRanges = outer.dataAssignment === 'ranges';

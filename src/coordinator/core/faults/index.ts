@@ -1,6 +1,7 @@
 /**
  * The entry point of fault handling. The only evidence against an island is measured harm: the same evaluator, on the
- * same data, before and after. Before a merge, an update is only checked for finite values and against `norm-limit.ts`.
+ * same data, before and after. Before a merge, an update is only checked for finite values and by its norm
+ * (`norm-limit.ts`, `outliers.ts`).
  *
  * 1. Measure: `scores.ts` pairs each evaluator's result with its own result for the baseline.
  * 2. Vote: `verdict.ts` decides whether the model is better, or has a spike.
@@ -25,6 +26,7 @@ export {
 } from './conduct.ts';
 export { MAX_LISTED, markExcluded } from './isolation.ts';
 export { maxUpdateNorm, normsWith } from './norm-limit.ts';
+export { outlierFactors } from './outliers.ts';
 export {
   describeDivergence,
   failedRecoveries,

@@ -1,7 +1,6 @@
 import {
   effectiveIslands,
   elasticInnerSteps,
-  fineTuneRates,
   isLone,
   PLAIN_AVERAGE,
   pretrainingRates,
@@ -11,8 +10,8 @@ import { adjustedRates, type OuterRates, outerRatesOf, rescaledRates } from '../
 import type { MergedUpdate, RunSettings } from '../state.ts';
 
 /**
- * The outer settings that follow the islands in a merge. Recovery computes the rates of stored merges again, so they
- * must never change for settings that a release has stored.
+ * The outer settings that follow the islands in a merge. Merges of releases up to 0.7.0 do not record their rates, so a
+ * rule that changes must move to `migrations/merge-rates.ts`.
  */
 
 /**
@@ -29,21 +28,12 @@ export function ratesOf(
   const weights = contributions.map(({ weight }) => weight).filter((weight) => weight > 0);
   const present = Math.max(1, weights.length);
   const islands = outer.elastic === true ? effectiveIslands(weights) : present;
-  if (outer.gainExponent !== undefined && elasticFineTune === undefined)
-    return newModelRates(settings, outer.gainExponent, islands);
+  // The settings of a run for one island are already those of a lone island, and the user may have changed them.
+  if (elasticFineTune !== undefined) return isLone(islands) && expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
+  if (outer.gainExponent !== undefined) return newModelRates(settings, outer.gainExponent, islands);
   const plannedRounds = steps / outer.innerSteps;
   const stepsEach = outer.elastic === true && work?.totalSteps !== undefined ? work.totalSteps / present : steps;
   const rounds = Math.min(measuredRounds, stepsEach / roundStepsOf(settings, 0, present));
-  if (elasticFineTune !== undefined) {
-    // The settings of a run for one island are already those of a lone island, and the user may have changed them.
-    if (isLone(islands)) return expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
-    const planned = fineTuneRates(elasticFineTune, expectedIslands);
-    return rescaledRates(
-      outer,
-      planned,
-      fineTuneRates(elasticFineTune, islands, rounds, Math.round(stepsEach / rounds)),
-    );
-  }
   const merged = outer.adaptiveRates === true ? Math.round(islands) : expectedIslands;
   // Only values from the table depend on the number of rounds.
   const followsTable =

@@ -1,5 +1,7 @@
+import { sharesOf } from '../../../exchange/outer/elastic.ts';
 import { boundedExamples } from '../../../exchange/outer/example-weights.ts';
 import { weightInMerge } from '../../../exchange/outer/merge.ts';
+import { outlierFactors } from '../faults/index.ts';
 import { islandOf } from '../membership/roster.ts';
 import { entriesOf, mapFrom, type PersistentMap } from '../persistent-map.ts';
 import type { ArrivedUpdate, MergedUpdate } from '../state.ts';
@@ -18,16 +20,24 @@ export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedU
   // Assigned batches without a loss target must be merged too, or they would be assigned again forever.
   const tokensOf = ({ steps, tokens }: ArrivedUpdate): number =>
     tx.state.work !== undefined && steps > 0 ? Math.max(1, tokens) : tokens;
+  const shares = tx.settings.takesPlainMean && sharesOf(updates.map(([, { steps }]) => steps));
+  const factors = outlierFactors(
+    tx.settings,
+    updates.map(([, update]) => update),
+  );
   return updates.map(([island, { behind, isOffered: _, ...contribution }], i) => ({
     island,
     ...contribution,
-    weight: weightInMerge(outer, {
-      island,
-      behind,
-      ...contribution,
-      tokens: tokensOf(contribution),
-      examples: counts?.[i],
-    }),
+    weight:
+      factors[i]! *
+      (shares?.[i] ?? 1) *
+      weightInMerge(outer, {
+        island,
+        behind,
+        ...contribution,
+        tokens: shares ? 1 : tokensOf(contribution),
+        examples: counts?.[i],
+      }),
   }));
 }
 

@@ -1,4 +1,4 @@
-import { effectiveIslands, innerRateFactor } from '../../../exchange/outer/elastic.ts';
+import { innerRateFactor } from '../../../exchange/outer/elastic.ts';
 import {
   countBatches,
   joinRanges,
@@ -214,16 +214,13 @@ function overlapSteps({ settings, state }: Transition, { follows }: Island, step
   return settings.outer.adaptiveOverlap === true ? steps : 0;
 }
 
-/** Islands count by their steps in the round, as they do in its merge. */
 function rateFactorOf({ settings, state }: Transition, rounds: readonly Request[]): number {
   const { maxInnerRateFactor = 1 } = settings.outer;
   if (maxInnerRateFactor === 1) return 1;
   const stepsOf = new Map(entriesOf(state.work!.leases).map(([name, { steps }]) => [name, steps]));
   for (const { island, steps } of rounds) stepsOf.set(island.name, steps);
-  return innerRateFactor(
-    effectiveIslands(trainingNames(state.islands).map((name) => stepsOf.get(name) ?? 0)),
-    maxInnerRateFactor,
-  );
+  const steps = trainingNames(state.islands).map((name) => stepsOf.get(name) ?? 0);
+  return innerRateFactor(steps, settings.outer);
 }
 
 /** The run's steps in this round, over which each island spreads its part of the learning rate schedule. */

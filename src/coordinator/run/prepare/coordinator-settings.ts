@@ -55,12 +55,14 @@ export function settingsOf(
   const kind = runKindOf(job);
   const heldOut = validationSizeOf(job, records, heldOutTokens);
   const hasLoss = kind.name === 'built-in' || kind.name === 'external';
-  const elasticFineTune = elasticFineTuneOf(job, job.outer, job.inner.optimizer);
+  const elasticFineTune = assignsWork(job) ? elasticFineTuneOf(job, job.outer, job.inner.optimizer) : undefined;
   const isPretraining = model !== null && isLanguage(model) && !isFineTune(job);
   const epochSteps = targets && !job.data.private ? targets.perEpoch / (targets.perStep * job.islands) : undefined;
   return {
     outer: job.outer,
     ...(elasticFineTune && { elasticFineTune }),
+    ...(elasticFineTune && job.outer.weighting === 'tokens' && { takesPlainMean: true }),
+    ...(assignsWork(job) && { discountsOutliers: true }),
     steps: job.stop.steps,
     // A preference pair has two sequences.
     tokensPerStep: maxTokensPerStep(job),

@@ -94,8 +94,8 @@ function describeSettings(job: Job, data: Amounts): string {
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const total = job.islands > 1 ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
-  const factor = assignsWork(job) ? innerRateFactor(job.islands, job.outer.maxInnerRateFactor ?? 1) : 1;
-  const scaled = factor > 1 ? ` (multiplied by ${factor} while ${job.islands} equal islands train)` : '';
+  const factor = assignsWork(job) ? innerRateFactor(Array(job.islands).fill(1), job.outer) : 1;
+  const scaled = factor > 1 ? ` (multiplied by ${factor} while ${job.islands} islands train)` : '';
   const settings = [
     ...(isFineTune(job)
       ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : job.model.headOnly ? 'the head alone' : 'all weights']

@@ -137,7 +137,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      "Follow the islands that train: a fine-tune's learningRate and momentum are adjusted in each merge, unequal updates count as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data with the strategy auto, unless it would override the file's own outer step or round length.",
+      "Follow the islands that train: a fine-tune multiplies its inner learning rate by their number and takes their plain mean, a new model's outer step counts unequal updates as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data with the strategy auto, unless it would override the file's own outer step or round length.",
     ),
   gainExponent: z
     .number()
@@ -153,7 +153,7 @@ export const outerFields = {
     .max(8)
     .optional()
     .describe(
-      'The inner learning rate is multiplied by the square root of the islands that train in a round, up to this factor. Slow islands count less. It needs assigned data ranges. Default: 2 for a supervised fine-tune with elastic merges, falling to 1 for Muon at hidden sizes from 512 down to 64; 1 for other runs, and with your own inner.learningRate.',
+      'The inner learning rate is multiplied by the number of islands that train in a round, up to this factor. It needs assigned data ranges. Default for a fine-tune with elastic merges: up to 8, so that the result stays within 4 times the default learning rate, or 8 times the customary one of AdamW if that is more. 1 for other runs.',
     ),
   targetRounds: count(1_000_000)
     .optional()

@@ -4,7 +4,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
+import { BUNDLED_CLI, bundle } from '../../scripts/build/bundle.mjs';
 import { orUndefined } from '../../src/util/attempt.ts';
+import { shellWord } from '../../src/util/package.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import type { Deployment } from './deployment.ts';
 
@@ -48,8 +50,11 @@ async function run(setup: object): Promise<readonly IslandResult[]> {
   if (python === undefined) throw new Error('The section needs PyTorch. Install it: npm run pytorch');
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-islands-'));
   const args = [path.join(import.meta.dirname, 'islands.py'), JSON.stringify({ ...setup, folder })];
+  // Users run the bundle, which needs less memory than the source.
+  await bundle();
+  const env = { ...process.env, HELIOTROPE_COMMAND: [process.execPath, BUNDLED_CLI].map(shellWord).join(' ') };
   // Its own process group, which includes the ranks.
-  const child = spawn(python, args, { detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
+  const child = spawn(python, args, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
   const kill = (): void => void orUndefined(() => process.kill(-child.pid!, 'SIGKILL'));
   process.once('exit', kill);
   try {

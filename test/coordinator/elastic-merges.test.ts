@@ -1,22 +1,31 @@
 import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import { outlierFactors } from '../../src/coordinator/core/faults/index.ts';
 import { copiesLoneUpdate, ratesOf, roundStepsOf } from '../../src/coordinator/core/merge/merge-rates.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
-import { fineTuneRates } from '../../src/exchange/outer/elastic.ts';
+import { innerRateFactor, PLAIN_AVERAGE, sharesOf } from '../../src/exchange/outer/elastic.ts';
 import { packWhole } from '../../src/exchange/outer/encoded-fragment.ts';
 import type { Fragment } from '../../src/exchange/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../src/exchange/outer/settings.ts';
+import { unrecordedRates } from '../../src/migrations/merge-rates.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { seeds } from '../soak.ts';
 import { Numbers } from './numbers.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';
 
-/** `outer.elastic`. Expected rates are those of the table in docs/reference/defaults.md. */
+/** The outer step that 0.7.0 stored for a fine-tune with Muon on four islands. */
+const STORED = { rate: 0.85, momentum: 0.66 };
 
 const fineTune = (planned: number, outer: Partial<OuterSettings> = {}, totalSteps = 1_024): RunSettings =>
   settingsFor(
-    { elastic: true, innerSteps: 16, ...fineTuneRates('muon', planned), ...outer },
-    { elasticFineTune: 'muon', expectedIslands: planned, steps: totalSteps / planned, work: { totalSteps } },
+    { elastic: true, innerSteps: 16, maxInnerRateFactor: 8, ...PLAIN_AVERAGE, ...outer },
+    {
+      elasticFineTune: 'muon',
+      takesPlainMean: true,
+      expectedIslands: planned,
+      steps: totalSteps / planned,
+      work: { totalSteps },
+    },
   );
 
 const updatesOf = (weights: readonly number[]) => weights.map((weight) => ({ weight }));
@@ -28,15 +37,8 @@ function stepOf(settings: RunSettings, weights: readonly number[], rounds?: numb
 describe.each([1, 2, 4, 16])('a fine-tune that was planned for %i islands', (planned) => {
   const settings = fineTune(planned);
 
-  it('takes the outer step of the islands in each merge', () => {
-    expect(stepOf(settings, [5, 5])).toEqual([0.75, 0.52]);
-    expect(stepOf(settings, [5, 5, 5, 5, 0])).toEqual([0.85, 0.66]);
-  });
-
-  it('counts unequal updates as fewer islands', () => {
-    // (4 + 1 + 1)² / (16 + 1 + 1) = 2
-    expect(stepOf(settings, [4, 1, 1])).toEqual(stepOf(settings, [1, 1]));
-    expect(stepOf(settings, [100, 1, 1])).toEqual([1, 0]);
+  it('takes the plain mean of any islands', () => {
+    expect([stepOf(settings, [5, 5]), stepOf(settings, [4, 1, 1, 1, 0])].flat()).toEqual([1, 0, 1, 0]);
   });
 
   it('only copies the update of a lone island', () => {
@@ -49,29 +51,76 @@ describe.each([1, 2, 4, 16])('a fine-tune that was planned for %i islands', (pla
   });
 });
 
-it('has less momentum with AdamW, and with few rounds', () => {
-  expect(stepOf({ ...fineTune(1), elasticFineTune: 'adamw' }, [1, 1, 1, 1])).toEqual([1.3, 0.19]);
-  expect(stepOf(fineTune(1), [1, 1, 1, 1], 8)).toEqual([1.25, 0.33]);
-  expect(stepOf(fineTune(1, {}, 32), [1, 1, 1, 1])).toEqual([2.1, 0.33]);
+it.each([
+  [[7], 1],
+  [[5, 5, 5, 5, 0], 4],
+  [[8, 4, 2, 2], 4],
+  [[100, 1, 1, 1, 1, 1, 1, 1], 1.37],
+  [[0, 0], 1],
+])('islands with the steps %j multiply their learning rate by %f, and move as far as one machine', (steps, factor) => {
+  expect(innerRateFactor(steps, fineTune(1).outer)).toBe(factor);
+  const shares = sharesOf(steps);
+  const sum = (values: readonly number[]) => values.reduce((a, b) => a + b);
+  const moved = sum(steps.map((each, i) => factor * each * shares[i]!)) / (sum(shares) || 1);
+  expect(moved).toBeCloseTo(sum(steps), 0);
 });
 
-it('converges with any islands and rounds if each island reaches the optimum of a quadratic', () => {
-  for (const optimizer of ['muon', 'adamw'] as const)
-    for (const islands of [1.3, 2, 5, 10_000])
-      for (const rounds of [1, 4, 16, 1_000]) {
-        const { rate, momentum } = fineTuneRates(optimizer, islands, rounds);
-        let [error, velocity] = [1, 0];
-        for (let round = 0; round < 50; round++) {
-          velocity = momentum * velocity + error;
-          error -= rate * (error + momentum * velocity);
-        }
-        expect(Math.abs(error)).toBeLessThan(1e-3);
-      }
+it('stops the factor at its maximum, and leaves to a stored outer step what that already gains', () => {
+  expect(innerRateFactor(Array(20).fill(1), fineTune(1).outer)).toBe(8);
+  // 4 / (0.85 / (1 − 0.66))
+  expect(innerRateFactor([1, 1, 1, 1], fineTune(4, STORED).outer)).toBe(1.6);
+  expect([stepOf(fineTune(4, STORED), [1, 1]), stepOf(fineTune(4, STORED), [1])].flat()).toEqual([0.85, 0.66, 1, 0]);
 });
 
-it('keeps the factor by which a user has lowered the stored learning rate', () => {
-  const lowered = fineTune(1, { rate: 0.5 });
-  expect([stepOf(lowered, [1])[0], stepOf(lowered, [1, 1])[0], copiesLoneUpdate(lowered)]).toEqual([0.5, 0.375, false]);
+it('replays the merges of 0.7.0 with the rates in its manual', () => {
+  const replayed = (settings: RunSettings, weights: readonly number[], rounds?: number) => {
+    const { rate, momentum } = unrecordedRates(settings, updatesOf(weights), undefined, rounds) ?? settings.outer;
+    return [rate, momentum].map((value) => Number(value.toFixed(6)));
+  };
+  expect(replayed(fineTune(4, STORED), [5, 5])).toEqual([0.75, 0.52]);
+  expect(replayed(fineTune(1), [4, 1, 1])).toEqual([0.75, 0.52]);
+  expect(replayed(fineTune(1), [5, 5, 5, 5, 0])).toEqual([0.85, 0.66]);
+  expect(replayed({ ...fineTune(1), elasticFineTune: 'adamw' }, [1, 1, 1, 1])).toEqual([1.3, 0.19]);
+  expect(replayed(fineTune(1), [1, 1, 1, 1], 8)).toEqual([1.25, 0.33]);
+  expect(replayed(fineTune(1, {}, 32), [1, 1, 1, 1])).toEqual([2.1, 0.33]);
+});
+
+// The sound norms were measured with LoRA on MiniLM, at equal speeds and at speeds of 4 : 2 : 1 : 1.
+it.each([
+  [
+    [1, 1.07, 1.15, 0.98],
+    [4, 4, 4, 4],
+    [1, 1, 1, 1],
+  ],
+  [
+    [3.37, 1.85, 1, 1],
+    [8, 4, 2, 2],
+    [1, 1, 1, 1],
+  ],
+  [
+    [1, 1, 1, 0.3],
+    [8, 8, 8, 1],
+    [1, 1, 1, 1],
+  ],
+  [
+    [1, 1, 6],
+    [4, 4, 4],
+    [1, 1, 1 / 16],
+  ],
+  [
+    [1, 1, 1e-9],
+    [4, 4, 4],
+    [1, 1, 1],
+  ],
+  [
+    [1, 6],
+    [4, 4],
+    [1, 1],
+  ],
+])('updates with the norms %j and the steps %j count by %j', (lengths, steps, factors) => {
+  const updates = lengths.map((length, i) => ({ length, steps: steps[i]! }));
+  expect(outlierFactors({ ...fineTune(1), discountsOutliers: true }, updates)).toEqual(factors);
+  expect(outlierFactors(fineTune(1), updates)).toEqual(factors.map(() => 1));
 });
 
 it('leaves the rates and rounds of a run without outer.elastic as they were', () => {
@@ -86,7 +135,7 @@ it('leaves the rates and rounds of a run without outer.elastic as they were', ()
 });
 
 it.each([true, false])('carries no momentum into or out of a lone round, also in a replay (copied: %s)', (handOver) => {
-  const settings = fineTune(handOver ? 1 : 4, { handOver });
+  const settings = fineTune(4, { handOver, ...STORED });
   const fragment: Fragment = { index: 0, elements: 1, tensors: [{ name: 'w', elements: 1, role: 'other' }] };
   const open = () => new Aggregation([fragment], settings.outer, {});
   const [live, replayed] = [open(), open()];
@@ -102,9 +151,9 @@ it.each([true, false])('carries no momentum into or out of a lone round, also in
     return live.array('parameters', 0)[0]!;
   };
   // Nesterov's first step is η(1 + μ) times the mean update.
-  expect(merge(1, 3)).toBeCloseTo(0.75 * 1.52 * 2, 4);
+  expect(merge(1, 3)).toBeCloseTo(0.85 * 1.66 * 2, 4);
   expect(merge(100)).toBeCloseTo(100, 4);
-  expect(merge(101, 103)).toBeCloseTo(100 + 0.75 * 1.52 * 2, 4);
+  expect(merge(101, 103)).toBeCloseTo(100 + 0.85 * 1.66 * 2, 4);
 });
 
 function run(seed: number, more: RunSettings, options: Partial<WorldOptions>): World {
@@ -117,19 +166,19 @@ it.each<[string, Partial<OuterSettings>, Partial<WorldOptions>]>([
   ['in a butterfly all-reduce', { topology: 'butterfly' }, {}],
 ])('counts each island %s', (_, outer, options) => {
   const { merges } = run(1, fineTune(1, outer, 256), options);
-  expect(merges.at(-10)!.rates).toEqual({ rate: 0.85, momentum: 0.66 });
+  expect(merges.at(-10)!.contributions.map(({ weight }) => weight)).toEqual([1, 1, 1, 1]);
 });
 
 it('recovers the same bits while islands come and go', () => {
   const momenta = new Set<number | undefined>();
   for (const seed of seeds(4)) {
-    const settings = fineTune(2, { innerSteps: 4 }, 256);
+    const settings = fineTune(2, { innerSteps: 4, ...STORED }, 256);
     const numbers = new Numbers(settings, seededRandom(seed));
     const world = run(seed, settings, { islands: 3, numbers, chances: { crash: 0.01, kill: 0.002, rest: 0.01 } });
     expect([seed, world.end?.status]).toEqual([seed, 'finished']);
     for (const { rates } of world.merges) momenta.add(rates?.momentum);
   }
-  expect([...momenta]).toEqual(expect.arrayContaining([0, expect.closeTo(0.62)]));
+  expect([...momenta]).toEqual(expect.arrayContaining([0, undefined]));
 });
 
 it('validates after the same work with any islands, unless the interval is set', () => {

@@ -135,6 +135,9 @@ it(
     expect(read('model.safetensors').equals(undisturbed)).toBe(true);
     const versions = records.flatMap((record) => (record.kind === 'merge' ? [record.version] : []));
     expect(versions).toEqual([...new Set(versions)].toSorted((a, b) => a - b));
+    const counted = records.find((record) => record.kind === 'merge' && record.runStep === 8)!.mergedSteps;
+    expect(counted).toBeGreaterThan(0);
+    expect(records.find(({ kind }) => kind === 'rollback')).toMatchObject({ mergedSteps: counted });
     expect(String(read('events.log'))).toContain(`the run returns from step 24 to step 8: ${REASON}`);
   },
   WAIT.timeout,

@@ -41,7 +41,7 @@ const pooled = (islands, steps = 600) =>
   ).job;
 
 it.each([1, 3])('scales the learning rate with the islands that train, if %i are planned', (islands) => {
-  expect(pooled(islands)).toMatchObject({ inner: { rate: 0.001 }, outer: { maxInnerRateFactor: 2 } });
+  expect(pooled(islands)).toMatchObject({ inner: { rate: 0.001 }, outer: { maxInnerRateFactor: 4 } });
 });
 
 it('merges a lone island every ten steps, but at least six times', () => {

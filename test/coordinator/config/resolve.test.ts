@@ -203,15 +203,17 @@ it.each<[Mapping, string]>([
   expect(resolve(written, textFacts()).notices).toContainEqual(expect.stringContaining(notice));
 });
 
-it.each<[Mapping, boolean]>([
-  [{ islands: 2 }, true],
-  [{ islands: 1, outer: { handOver: true } }, true],
-  [{ islands: 1 }, false],
-  [{ islands: 2, outer: { maxInnerRateFactor: 1 } }, false],
-])('says that a written learning rate is not scaled, if islands may share the run: %j', (more, isAnnounced) => {
-  const { job, notices } = resolve({ ...LORA, inner: { rate: 1e-4 }, ...more }, textFacts(2e6, 4_096));
-  expect(job.outer.maxInnerRateFactor).toBe(1);
-  expect(notices.join().includes('does not grow with the islands')).toBe(isAnnounced);
+it.each<[Mapping, number]>([
+  [{ inner: { rate: 2e-4 } }, 8],
+  [{ inner: { rate: 2e-4 }, islands: 1, outer: { handOver: true } }, 8],
+  [{ inner: { optimizer: 'adamw' } }, 4],
+  [{ inner: { optimizer: 'adamw', rate: 0.004 } }, 2],
+  [{ inner: { optimizer: 'adamw', rate: 0.02 } }, 1],
+  [{ dpo: {} }, 8],
+  [{ outer: { maxInnerRateFactor: 1 } }, 1],
+])('scales any learning rate of a fine-tune, up to a ceiling: %j', (more, factor) => {
+  const { job } = resolve({ ...LORA, islands: 4, ...more }, textFacts(2e6, 576));
+  expect(job.outer).toMatchObject({ maxInnerRateFactor: factor, rate: 1, momentum: 0 });
 });
 
 it('leaves the rule of a new model as it is when the factor of the learning rate is written', () => {

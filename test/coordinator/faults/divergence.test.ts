@@ -232,6 +232,16 @@ describe('a run is not stopped', () => {
     expect(outcome(validation, { training: validation, settings: { divergence } })).toEqual(['failed', 250]);
   });
 
+  it('by held-out data that differ, unless the training loss rises or collapses', () => {
+    // Measured in the first epoch on numbered lines, whose last numbers are held out.
+    const validation = [5.7, 2.17, 2.06, 3.02, 2.61, 2.94, 3.14, 3.2];
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: true, firstEpochSteps: 1e6 };
+    const endingAt = (last: number) =>
+      outcome(validation, { training: [5.7, 1.3, 0.96, last], settings: { divergence } });
+    expect(endingAt(0.9)).toEqual(FINISHED);
+    expect([endingAt(2)[0], endingAt(0.1)[0]]).toEqual(['failed', 'failed']);
+  });
+
   it('by an overconfident classifier, unless its accuracy is lost too', () => {
     const [validation, training] = [[0.69, 0.4, 2], [0]];
     expect(outcome(validation, { training, accuracy: [0.5, 0.9, 0.85] })).toEqual(FINISHED);

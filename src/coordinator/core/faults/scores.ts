@@ -75,6 +75,7 @@ export function pairedWith(
   const scale =
     training?.scale ?? (settings.open?.hasOwnValidation ? Math.max(1, (trainingLoss ?? 0) / (loss || Infinity)) : 1);
   const latest = trainingLoss === undefined ? undefined : trainingLoss / scale;
+  const atLowest = loss <= lowest.loss ? latest : training?.atLowest;
   const score = {
     ...{
       before,
@@ -84,7 +85,7 @@ export function pairedWith(
       last,
     },
     ...(missed && { missed }),
-    training: latest === undefined ? training : { losses: [latest, training?.losses[0] ?? latest], scale },
+    training: latest === undefined ? training : { losses: [latest, training?.losses[0] ?? latest], atLowest, scale },
   };
   const tokens = common.reduce((sum, part) => sum + parts[part]![1], 0);
   const passedMerges = hasRisenClearly(score) ? known!.passedMerges : merges;

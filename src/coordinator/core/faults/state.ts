@@ -40,8 +40,10 @@ export interface Score {
   /** The merge count of the last model in which it has found no clear rise. */
   readonly passedMerges: number;
   readonly highest: Pick<ValidatedModel, 'runStep' | 'loss'>;
-  /** Its last two training losses, divided by `scale` to fit its validation loss. */
-  readonly training?: { readonly losses: readonly number[]; readonly scale: number } | undefined;
+  /** Its last two training losses, and that at `lowest`, divided by `scale` to fit its validation loss. */
+  readonly training?:
+    | { readonly losses: readonly number[]; readonly atLowest?: number | undefined; readonly scale: number }
+    | undefined;
 }
 
 /** An island's track record. */
@@ -186,7 +188,8 @@ export interface Rollback {
   readonly skippedSteps?: number;
 }
 
-export type RollbackRecord = { readonly kind: 'rollback' } & Pick<
+/** `mergedSteps` is the count after the rollback. */
+export type RollbackRecord = { readonly kind: 'rollback'; readonly mergedSteps?: number } & Pick<
   Rollback,
   'fromStep' | 'toStep' | 'reason' | 'skippedSteps'
 >;

@@ -98,10 +98,21 @@ function isHigh(score: Score, run: RunFacts): boolean {
   return before === null || reached === null || last.accuracy! <= Math.max(before, (before + reached) / 2);
 }
 
+/**
+ * The training loss was far below the validation loss already at the best model, and has neither risen nor collapsed.
+ * The held-out data then differ from the training data, like the end of an ordered file.
+ */
+function hasOtherValidationData({ training, lowest }: Score): boolean {
+  const { atLowest = lowest.loss, losses = [] } = training ?? {};
+  const isSteady = (loss: number): boolean => loss < FAR_FACTOR * atLowest && loss > atLowest / NOISY_FACTOR;
+  return FAR_FACTOR * atLowest < lowest.loss && losses.every(isSteady);
+}
+
 /** Whether overfitting can explain a high loss. */
 function overfits(score: Score, run: RunFacts): boolean {
   const { training, lowest, last } = score;
-  if (run.isFirstEpoch || isRuinous(score, run)) return false;
+  if (isRuinous(score, run)) return false;
+  if (run.isFirstEpoch) return hasOtherValidationData(score);
   if (training === undefined) return last.accuracy === null || last.loss <= NOISY_FACTOR * initialOf(score, run);
   // Islands partly repair a diverged model in each round, so a large rise needs a training loss that is as much lower.
   return training.losses.some((loss) => loss < (isModerate(score, run) ? lowest.loss : lowest.loss ** 2 / last.loss));

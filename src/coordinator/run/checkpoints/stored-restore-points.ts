@@ -13,6 +13,7 @@ import {
 import type { RollbackRecord } from '../../core/faults/state.ts';
 import { initialState } from '../../core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../core/state.ts';
+import { mergedStepsOf } from '../../core/work/trained-work.ts';
 import type { RollbackControl } from '../../features/rollback/server.ts';
 import type { BlobStore } from '../../store/blobs.ts';
 import type { RunStore } from '../../store/run-store.ts';
@@ -156,7 +157,7 @@ export class StoredRestorePoints implements RestorePoints {
     );
     const snapshot = { state, blobs: await saveCheckpoint(blobs, aggregation) };
     const { keptMerges: _kept, merges: _merges, ...rollback } = state.rollbacks!.at(-1)!;
-    await record({ kind: 'rollback', ...rollback });
+    await record({ kind: 'rollback', ...rollback, mergedSteps: mergedStepsOf(state) });
     await this.#delete(await store.rollBack(id, snapshot));
     return state;
   }

@@ -291,8 +291,8 @@ async function restoreSession(
   const started: Session['started'] = {};
   const emit = (record: LiveRecord): void => {
     trackers?.take(record);
-    const isCounted = record.kind === 'merge' || record.kind === 'rollback';
-    const counted = isCounted && started.server ? { mergedSteps: mergedStepsOf(started.server.state) } : {};
+    const counted =
+      record.kind === 'merge' && started.server ? { mergedSteps: mergedStepsOf(started.server.state) } : {};
     options.emit({ kind: 'record', record: { ...record, ...counted } });
   };
   const journal = await Journal.begin({ folder, store, records, emit, say: tellOperator, nowS });

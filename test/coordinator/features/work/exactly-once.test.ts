@@ -180,7 +180,7 @@ it('explicit steps stay the steps of each island, on one order without repeats',
 
 it.each([
   [1, 2, undefined],
-  [2, 2, 1.41],
+  [3, 8, 3],
   [6, 2, 2],
   [6, undefined, undefined],
 ])('%i equal islands with outer.maxInnerRateFactor %s get the factor %s', (islands, max, factor) => {

@@ -85,12 +85,12 @@ describe('a run file with only model and data', () => {
   it.each([
     [{}, 'muon', 1, 0],
     [{ outer: { handOver: true } }, 'muon', 1, 0],
-    [{ islands: 4 }, 'muon', 0.85, 0.66],
-    [{ islands: 4, inner: { optimizer: 'adamw' } }, 'adamw', 1.3, 0.19],
+    [{ islands: 4 }, 'muon', 1, 0],
+    [{ islands: 4, inner: { optimizer: 'adamw' } }, 'adamw', 1, 0],
   ])('follows the islands in each merge with %j', async (more, elasticFineTune, rate, momentum) => {
     const run = await prepare(more);
     const outer = { elastic: true, rate, momentum };
-    expect(settingsOf(run, { gatherS: 1, leaseS: 1 })).toMatchObject({ elasticFineTune, outer });
+    expect(settingsOf(run, { gatherS: 1, leaseS: 1 })).toMatchObject({ elasticFineTune, takesPlainMean: true, outer });
     expect(sharedJob(run.job).outer).not.toHaveProperty('elastic');
   });
 
@@ -153,19 +153,15 @@ describe('stop.epochs', () => {
     expect(outer.innerSteps * evaluation.everyMerges).toBe(9);
   });
 
-  it('scales the learning rate with the islands, but not Muon’s on a narrow base, the file’s own or a stored one', async () => {
+  it('scales the learning rate with the islands, except in a stored run without that setting', async () => {
     const stop = { epochs: 100 };
-    expect((await jobOf({ islands: 2, stop })).outer.maxInnerRateFactor).toBe(1);
     const job = await jobOf({ islands: 2, stop, inner: { optimizer: 'adamw' } });
-    expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 2 } });
+    expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 4 } });
     expect(sharedJob(job).outer).not.toHaveProperty('maxInnerRateFactor');
     const chosenWith = async (schedule: string) =>
       (await prepare({ islands: 2, outer: { schedule, maxInnerRateFactor: 8 }, stop: { steps: 50 } })).chosen;
-    expect(await chosenWith('measured')).toContain('multiplied by 1.41');
+    expect(await chosenWith('measured')).toContain('multiplied by 2 ');
     expect(await chosenWith('fixed')).not.toContain('multiplied');
-    const own = await prepare({ islands: 2, stop, inner: { optimizer: 'adamw', rate: 0.011 } });
-    expect([own.job.outer.maxInnerRateFactor, own.job.inner.warmUpSteps]).toEqual([1, 20]);
-    expect(own.keyEffects.join()).toContain('set `outer.maxInnerRateFactor: 2`');
     const { maxInnerRateFactor: _, ...outer } = job.outer;
     expect((await jobOf({ islands: 2, stop: job.stop, inner: job.inner, outer })).outer).toEqual(outer);
   });

@@ -52,7 +52,10 @@ async function run(setup: object): Promise<readonly IslandResult[]> {
   const args = [path.join(import.meta.dirname, 'islands.py'), JSON.stringify({ ...setup, folder })];
   // Users run the bundle, which needs less memory than the source.
   await bundle();
-  const env = { ...process.env, HELIOTROPE_COMMAND: [process.execPath, BUNDLED_CLI].map(shellWord).join(' ') };
+  const env = {
+    ...process.env,
+    HELIOTROPE_COMMAND: [process.execPath, BUNDLED_CLI].map((word) => shellWord(word)).join(' '),
+  };
   // Its own process group, which includes the ranks.
   const child = spawn(python, args, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
   const kill = (): void => void orUndefined(() => process.kill(-child.pid!, 'SIGKILL'));

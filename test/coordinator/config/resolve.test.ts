@@ -216,6 +216,10 @@ it.each<[Mapping, number]>([
   expect(job.outer).toMatchObject({ maxInnerRateFactor: factor, rate: 1, momentum: 0 });
 });
 
+it("does not scale Muon's raised default on a narrow base", () => {
+  expect(resolve({ ...LORA, islands: 4 }, textFacts(2e6, 64)).job.outer.maxInnerRateFactor).toBe(1);
+});
+
 it('leaves the rule of a new model as it is when the factor of the learning rate is written', () => {
   const [usual, written] = [{}, { maxInnerRateFactor: 1 }].map((outer) =>
     resolve({ ...TEXT, islands: 2, outer }, textFacts()),

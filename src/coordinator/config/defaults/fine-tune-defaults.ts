@@ -53,11 +53,14 @@ const CEILING_FACTOR = 4;
 
 /**
  * The default `outer.maxInnerRateFactor`, which keeps the scaled learning rate below a ceiling. AdamW's customary rates
- * are well below its best, so they may always grow in full.
+ * are well below its best, so they may always grow in full. On a narrow base, Muon's default is already the highest that
+ * is stable (`bench gap`).
  */
-export function maxRateFactorOf(file: RunFile, rate: number, usualRate: number): number {
+export function maxRateFactorOf(file: RunFile, rate: number, usualRate: number, width?: number): number {
   const customary = CUSTOMARY_RATES[file.model.lora ? 'lora' : 'full'][file.dpo ? 'dpo' : 'supervised'];
-  const ceiling = Math.max(CEILING_FACTOR * usualRate, MAX_RATE_FACTOR * customary);
+  const isRaised = file.inner.optimizer === 'muon' && narrowBaseFactor(file, width) > 1;
+  const headroom = isRaised ? interpolate(width!, [NARROW / 2, 4 * NARROW], [1, CEILING_FACTOR]) : CEILING_FACTOR;
+  const ceiling = Math.max(headroom * usualRate, MAX_RATE_FACTOR * customary);
   return twoDigits(Math.min(MAX_RATE_FACTOR, Math.max(1, ceiling / rate)));
 }
 

@@ -81,7 +81,7 @@ export function innerDefaults(
   const usualRate = defaultRate(optimizer, file, facts.width);
   const { rate = usualRate } = file.inner;
   const mayScale = merging.sharesFineTune && !merging.hasOwnStep;
-  const usualFactor = mayScale ? maxRateFactorOf(file, rate, usualRate) : 1;
+  const usualFactor = mayScale ? maxRateFactorOf(file, rate, usualRate, facts.width) : 1;
   const sharers = Math.min(islands, outer.maxInnerRateFactor ?? usualFactor, MAX_WARM_UP_SHARERS);
   const warmUpSteps = isFineTune(file)
     ? Math.max(1, Math.round(Math.min(WARM_UP_STEPS / sharers, steps / 10)))

@@ -153,7 +153,7 @@ export const outerFields = {
     .max(8)
     .optional()
     .describe(
-      'The inner learning rate is multiplied by the number of islands that train in a round, up to this factor. It needs assigned data ranges. Default for a fine-tune with elastic merges: up to 8, so that the result stays within 4 times the default learning rate, or 8 times the customary one of AdamW if that is more. 1 for other runs.',
+      'The inner learning rate is multiplied by the number of islands that train in a round, up to this factor. It needs assigned data ranges. Default for a fine-tune with elastic merges: up to 8, so that the result stays within 4 times the default learning rate, or 8 times the customary one of AdamW if that is more. Muon gets less at hidden sizes below 512. 1 for other runs.',
     ),
   targetRounds: count(1_000_000)
     .optional()

@@ -216,8 +216,11 @@ it.each<[Mapping, number]>([
   expect(job.outer).toMatchObject({ maxInnerRateFactor: factor, rate: 1, momentum: 0 });
 });
 
-it("does not scale Muon's raised default on a narrow base", () => {
-  expect(resolve({ ...LORA, islands: 4 }, textFacts(2e6, 64)).job.outer.maxInnerRateFactor).toBe(1);
+it('uses outer momentum in place of a higher rate for Muon on a narrow base', () => {
+  expect(resolve({ ...LORA, islands: 4 }, textFacts(2e6, 64)).job.outer).toMatchObject({
+    maxInnerRateFactor: 1,
+    momentum: 0.5,
+  });
 });
 
 it('leaves the rule of a new model as it is when the factor of the learning rate is written', () => {

@@ -85,7 +85,7 @@ describe('a run file with only model and data', () => {
   it.each([
     [{}, 'muon', 1, 0],
     [{ outer: { handOver: true } }, 'muon', 1, 0],
-    [{ islands: 4 }, 'muon', 1, 0],
+    [{ islands: 4 }, 'muon', 1, 0.5],
     [{ islands: 4, inner: { optimizer: 'adamw' } }, 'adamw', 1, 0],
   ])('follows the islands in each merge with %j', async (more, elasticFineTune, rate, momentum) => {
     const run = await prepare(more);

@@ -105,6 +105,8 @@ function leavesOf(value: unknown, key = ''): readonly (readonly [string, unknown
 /** Rounds divide the run evenly, which may change them by a fifth in either direction. Counts may also move by one. */
 function areNeighbors(key: string, a: unknown, b: unknown, inputRatio: number): boolean {
   if (typeof a !== 'number' || typeof b !== 'number') return a === b;
+  // Momentum acts through its gain, 1 / (1 − μ).
+  if (key === 'outer.momentum') return areNeighbors('', 1 / (1 - a), 1 / (1 - b), inputRatio);
   const slack = /innerSteps|everyMerges/.test(key) ? 1.5 : 1.25;
   const isCount = Number.isInteger(a) && Number.isInteger(b);
   return (isCount && Math.abs(a - b) <= 1) || Math.max(a / b, b / a) <= slack * inputRatio;

@@ -51,8 +51,11 @@ const hasRaisedRate = (file: RunFile, width: number | undefined): width is numbe
   file.inner.optimizer === 'muon' && narrowBaseFactor(file, width) > 1;
 
 /** The plain mean. Outer momentum helps only where the inner learning rate cannot grow. */
-export const outerStepOf = (file: RunFile, width: number | undefined): OuterRates =>
-  file.islands > 1 && hasRaisedRate(file, width) && width <= NARROW ? { rate: 1, momentum: 0.5 } : PLAIN_AVERAGE;
+export function outerStepOf(file: RunFile, width: number | undefined): OuterRates {
+  if (file.islands === 1 || !hasRaisedRate(file, width)) return PLAIN_AVERAGE;
+  const gain = interpolate(width, [NARROW / 2, 4 * NARROW], [2, 1]);
+  return { rate: 1, momentum: Number((1 - 1 / gain).toFixed(2)) };
+}
 
 /** More islands were not measured. */
 const MAX_RATE_FACTOR = 8;

@@ -93,7 +93,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
       outer("the strategy's, but at most one per layer and per step of a round", {
         fragments: Math.min(preset.fragments, file.model.layers ?? Infinity, innerSteps),
       }),
-    step !== undefined && outer('the plain mean, with momentum only for Muon on a very narrow base', step),
+    step !== undefined && outer('the plain mean, with momentum only for Muon on a narrow base', step),
     isLone &&
       outer('a single island trains as an ordinary loop would', {
         ...step,

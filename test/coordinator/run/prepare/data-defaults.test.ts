@@ -159,7 +159,7 @@ describe('stop.epochs', () => {
     expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 4 } });
     expect(sharedJob(job).outer).not.toHaveProperty('maxInnerRateFactor');
     const chosenWith = async (schedule: string) =>
-      (await prepare({ islands: 2, outer: { schedule, maxInnerRateFactor: 8 }, stop: { steps: 50 } })).chosen;
+      (await prepare({ islands: 2, inner: { optimizer: 'adamw' }, outer: { schedule }, stop: { steps: 50 } })).chosen;
     expect(await chosenWith('measured')).toContain('multiplied by 2 ');
     expect(await chosenWith('fixed')).not.toContain('multiplied');
     const { maxInnerRateFactor: _, ...outer } = job.outer;

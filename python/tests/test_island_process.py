@@ -39,6 +39,7 @@ def failure_of(island: process.IslandProcess) -> HelioError:
     [
         ({"link": "not a link"}, "HELIO-1006", 2),
         ({"name": "No Name"}, "HELIO-1006", 2),
+        ({"state": __file__}, "HELIO-3004", 1),
         ({}, "HELIO-4002", 3),
     ],
 )

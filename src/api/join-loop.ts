@@ -27,6 +27,7 @@ import { stateFolder } from '../util/state-folder.ts';
 import { openFederation, ownDataWarnings } from './join/federation.ts';
 import { openHome } from './join/home.ts';
 import { hostLabel, JOIN_DEFAULTS, requireIslandName } from './join/options.ts';
+import { asHelioError } from './known-error.ts';
 
 /** A user's loop may train on terabytes, of which the privacy ledger reads a sample. */
 const MAX_IDENTIFIED_BYTES = 2 ** 30;
@@ -52,8 +53,9 @@ export async function joinLoop(context: LoopContext): Promise<void> {
     channel.finish(await join(channel, options, context));
   } catch (error) {
     if (channel.left.aborted) return;
-    if (!(error instanceof HelioError)) throw error;
-    channel.finish('failed', error);
+    const known = asHelioError(error);
+    if (known === undefined) throw error;
+    channel.finish('failed', known);
   }
 }
 

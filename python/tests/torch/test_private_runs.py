@@ -103,6 +103,7 @@ def train_site(host: Host, name: str, value: float, batch: int, **options: Any) 
             model[0].weight.grad = torch.full((4, 4), -value)
             model[1].running_mean += 10 * value
             optimizer.step()
+    assert island.global_step > 0
 
 
 @pytest.mark.parametrize(

@@ -109,8 +109,8 @@ def join(
     require_data(data, examples)
     device = next(model.parameters(), torch.empty(0)).device.type
     options = Options(
-        link=invitation,
-        name=name,
+        link=str(invitation),
+        name=None if name is None else str(name),
         state=None if state is None else os.fspath(state),
         evaluates=evaluate is not None,
         threads=torch.get_num_threads(),
@@ -165,6 +165,7 @@ class Island:
 
     def __init__(self, parts: Parts | None) -> None:
         self._parts = parts
+        self._last_step = 0
         self._is_in_run = parts is not None
         self._user_loop = parts.loop if parts is not None and isinstance(parts.loop, UserLoop) else None
         self._hooks: list[RemovableHandle] = []
@@ -229,7 +230,7 @@ class Island:
     def global_step(self) -> int:
         """The run's last known step, on rank 0 only."""
         process = None if self._parts is None else self._parts.process
-        return 0 if process is None else process.place
+        return self._last_step if process is None else process.place
 
     @property
     def data_shard(self) -> tuple[int, int]:
@@ -402,6 +403,7 @@ class Island:
             raise HelioError("HELIO-1006", "This island has not joined its run yet.", remedy)
 
     def _leave(self, error: BaseException | None) -> None:
+        self._last_step = self.global_step
         parts, self._parts = self._parts, None
         if parts is None:
             return

@@ -43,7 +43,7 @@ export async function finalMetrics(
       ? 'Under differential privacy, sites do not send them.'
       : validated !== undefined
         ? 'Sites report them only for the last model, and the saved model is an earlier one.'
-        : `A site reports them only if it has ${MIN_REPORTED_EXAMPLES} held-out examples.`;
+        : `A site reports them only if it has ${MIN_REPORTED_EXAMPLES} held-out examples, and is not a Python island.`;
     const missing = isRegression(model)
       ? 'RMSE, MAE and R² are not known here.'
       : 'Accuracy alone can hide a missed class, and recall, AUC and the majority baseline are not known here.';

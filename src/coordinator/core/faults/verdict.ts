@@ -51,12 +51,17 @@ export function verdictOf({ votes, evaluators, contributors, run }: Ballot): Ver
     return 2 * count > votes.length && (count > 1 || evaluators === 1);
   };
   const voters = new Set(votes.map(({ island }) => island));
-  // A site with other data may raise the loss of all others. It does harm only if its own loss rises too.
+  // A site with other data may raise the loss of all others. It does harm only if its own loss rises too, or if
+  // the model is ruined.
   const isUndisputed = (test: (score: Score) => boolean): boolean =>
     contributors === undefined ||
     (votes.every(({ score }) => test(score)) && contributors.every((name) => voters.has(name)));
   const isSpike = (score: Score): boolean => isHigh(score, run) && !overfits(score, run);
-  if (hasMajority(isSpike) && (hasMajority(isNotFinite) || isUndisputed((score) => isHigh(score, run)))) return 'spike';
+  if (
+    hasMajority(isSpike) &&
+    (hasMajority((score) => isRuinous(score, run)) || isUndisputed((score) => isHigh(score, run)))
+  )
+    return 'spike';
   const isWorse = (score: Score): boolean => hasRisenClearly(score) && !run.isNoisy && !mayOverfit(score);
   if (hasMajority(isWorse) && isUndisputed(hasRisenClearly)) return 'worse';
   const change = votes.reduce((sum, { score, tokens }) => sum + tokens * (score.last.loss - score.before.loss), 0);
@@ -69,8 +74,6 @@ export const hasRisen = ({ last, lowest }: Score): boolean => last.loss > (1 + T
 
 export const hasRisenClearly = ({ last, lowest }: Pick<Score, 'last' | 'lowest'>): boolean =>
   last.loss > Math.max(FAR_FACTOR * lowest.loss, lowest.loss + MIN_RISE);
-
-const isNotFinite = ({ last }: Score): boolean => last.loss >= MAX_LOSS;
 
 /** The training loss is unknown, or has twice been below the lowest validation loss. */
 export const mayOverfit = ({ training, lowest }: Score): boolean =>

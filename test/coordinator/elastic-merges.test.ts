@@ -65,6 +65,13 @@ it.each([
   expect(moved).toBeCloseTo(sum(steps), 0);
 });
 
+it('makes up part of what the ceiling leaves with outer momentum', () => {
+  const momentumOf = (maxInnerRateFactor: number, islands: number) =>
+    stepOf(fineTune(1, { maxInnerRateFactor }), Array(islands).fill(1))[1];
+  // 1 / (1 − μ) is 2, 2 and √2.
+  expect([momentumOf(1, 4), momentumOf(1, 8), momentumOf(2, 4), momentumOf(4, 8)]).toEqual([0.5, 0.5, 0.29, 0]);
+});
+
 it('stops the factor at its maximum, and leaves to a stored outer step what that already gains', () => {
   expect(innerRateFactor(Array(20).fill(1), fineTune(1).outer)).toBe(8);
   // 4 / (0.85 / (1 − 0.66))

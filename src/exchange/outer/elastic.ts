@@ -74,6 +74,18 @@ export function innerRateFactor(
   return twoDecimals(Math.min(maxInnerRateFactor, Math.max(1, sumOf(steps) / meanSteps / outerGain || 1)));
 }
 
+/** Beyond this many islands, outer momentum gained nothing on published bases. */
+const MAX_MOMENTUM_ISLANDS = 4;
+
+/**
+ * A fine-tune's outer step: the plain mean, unless the ceiling of the inner learning rate leaves much of the distance.
+ * Momentum then makes up the square root of the rest, because the whole overshoots.
+ */
+export function fineTuneRates(islands: number, maxInnerRateFactor: number): OuterRates {
+  const rest = Math.max(1, Math.min(islands, MAX_MOMENTUM_ISLANDS) / maxInnerRateFactor);
+  return { rate: 1, momentum: twoDecimals(1 - 1 / Math.sqrt(rest)) };
+}
+
 const sumOf = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0);
 const twoDecimals = (value: number): number => Number(value.toFixed(2));
 

@@ -105,8 +105,6 @@ function leavesOf(value: unknown, key = ''): readonly (readonly [string, unknown
 /** Rounds divide the run evenly, which may change them by a fifth in either direction. Counts may also move by one. */
 function areNeighbors(key: string, a: unknown, b: unknown, inputRatio: number): boolean {
   if (typeof a !== 'number' || typeof b !== 'number') return a === b;
-  // Momentum acts through its gain, 1 / (1 − μ).
-  if (key === 'outer.momentum') return areNeighbors('', 1 / (1 - a), 1 / (1 - b), inputRatio);
   const slack = /innerSteps|everyMerges/.test(key) ? 1.5 : 1.25;
   const isCount = Number.isInteger(a) && Number.isInteger(b);
   return (isCount && Math.abs(a - b) <= 1) || Math.max(a / b, b / a) <= slack * inputRatio;
@@ -218,11 +216,8 @@ it.each<[Mapping, number]>([
   expect(job.outer).toMatchObject({ maxInnerRateFactor: factor, rate: 1, momentum: 0 });
 });
 
-it('uses outer momentum in place of a higher rate for Muon on a narrow base', () => {
-  expect(resolve({ ...LORA, islands: 4 }, textFacts(2e6, 64)).job.outer).toMatchObject({
-    maxInnerRateFactor: 1,
-    momentum: 0.5,
-  });
+it("does not scale Muon's raised default on a narrow base", () => {
+  expect(resolve({ ...LORA, islands: 4 }, textFacts(2e6, 64)).job.outer.maxInnerRateFactor).toBe(1);
 });
 
 it('leaves the rule of a new model as it is when the factor of the learning rate is written', () => {

@@ -1,6 +1,6 @@
 /** The learning rates of supervised and preference fine-tuning, which follow from the base model's width. */
 
-import { type FineTuneOptimizer, type OuterRates, PLAIN_AVERAGE } from '../../../exchange/outer/elastic.ts';
+import type { FineTuneOptimizer } from '../../../exchange/outer/elastic.ts';
 import { totalStepsOf } from '../../../exchange/protocol/run-file/job.ts';
 import type { Job, RunFile } from '../../../exchange/protocol/run-file/run-file.ts';
 import { interpolate, twoDigits } from './choice.ts';
@@ -46,17 +46,6 @@ const isPlainFineTune = (file: RunFile): boolean =>
 const narrowBaseFactor = (file: RunFile, width: number | undefined): number =>
   width !== undefined && isPlainFineTune(file) ? interpolate(width, [NARROW / 2, 4 * NARROW], [8, 1]) : 1;
 
-/** On a narrow base, Muon's default learning rate is already the highest that is stable (`bench gap`). */
-const hasRaisedRate = (file: RunFile, width: number | undefined): width is number =>
-  file.inner.optimizer === 'muon' && narrowBaseFactor(file, width) > 1;
-
-/** The plain mean. Outer momentum helps only where the inner learning rate cannot grow. */
-export function outerStepOf(file: RunFile, width: number | undefined): OuterRates {
-  if (file.islands === 1 || !hasRaisedRate(file, width)) return PLAIN_AVERAGE;
-  const gain = interpolate(width, [NARROW / 2, 4 * NARROW], [2, 1]);
-  return { rate: 1, momentum: Number((1 - 1 / gain).toFixed(2)) };
-}
-
 /** More islands were not measured. */
 const MAX_RATE_FACTOR = 8;
 /** At five to eight times its default learning rate, one machine diverges, and so would an island in a long round. */
@@ -64,13 +53,13 @@ const CEILING_FACTOR = 4;
 
 /**
  * The default `outer.maxInnerRateFactor`, which keeps the scaled learning rate below a ceiling. AdamW's customary rates
- * are well below its best, so they may always grow in full.
+ * are well below its best, so they may always grow in full. On a narrow base, Muon's default is already the highest that
+ * is stable (`bench gap`).
  */
 export function maxRateFactorOf(file: RunFile, rate: number, usualRate: number, width?: number): number {
   const customary = CUSTOMARY_RATES[file.model.lora ? 'lora' : 'full'][file.dpo ? 'dpo' : 'supervised'];
-  const headroom = hasRaisedRate(file, width)
-    ? interpolate(width, [NARROW / 2, 4 * NARROW], [1, CEILING_FACTOR])
-    : CEILING_FACTOR;
+  const isRaised = file.inner.optimizer === 'muon' && narrowBaseFactor(file, width) > 1;
+  const headroom = isRaised ? interpolate(width!, [NARROW / 2, 4 * NARROW], [1, CEILING_FACTOR]) : CEILING_FACTOR;
   const ceiling = Math.max(headroom * usualRate, MAX_RATE_FACTOR * customary);
   return twoDigits(Math.min(MAX_RATE_FACTOR, Math.max(1, ceiling / rate)));
 }

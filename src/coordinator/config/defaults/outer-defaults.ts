@@ -1,6 +1,6 @@
 /** The `outer` section: the strategy's preset, adjusted to the run. */
 
-import { GAIN_EXPONENT, TARGET_ROUNDS } from '../../../exchange/outer/elastic.ts';
+import { GAIN_EXPONENT, PLAIN_AVERAGE, TARGET_ROUNDS } from '../../../exchange/outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../../exchange/outer/sampling.ts';
 import { isPlainRounds, type OuterSettings, roundsIn } from '../../../exchange/outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../../exchange/outer/strategies.ts';
@@ -13,7 +13,7 @@ import { isResolved } from '../../../exchange/protocol/run-file/run-file.ts';
 import { because, type Choice, type Choices } from './choice.ts';
 import { minLoneRound } from './classifier-defaults.ts';
 import type { Facts } from './facts.ts';
-import { elasticFineTuneOf, isFineTune, outerStepOf } from './fine-tune-defaults.ts';
+import { elasticFineTuneOf, isFineTune } from './fine-tune-defaults.ts';
 import { coarseCodecIn, type Obstacle, ownSetting, roundFeatures, STEP_KEYS } from './round-features.ts';
 import { roundForIntervals } from './step-units.ts';
 import { fineTunePace } from './validation-defaults.ts';
@@ -57,18 +57,11 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
   const preset = { ...presetFor(innerSteps), innerSteps: usualSteps };
   const planned = { ...preset, ...given } as OuterSettings;
   const rounds = roundsIn(stop.steps, planned);
-  const usualStep = outerStepOf(file, facts.width);
-  const features = roundFeatures(
-    file,
-    preset,
-    { ...rule, usualStep },
-    facts.data !== undefined && !facts.hasBegun,
-    isResolved(file),
-  );
+  const features = roundFeatures(file, preset, rule, facts.data !== undefined && !facts.hasBegun, isResolved(file));
   const optimizer = elasticFineTuneOf(file, { ...given, elastic: features.hasElasticRates }, file.inner.optimizer!);
   const isLone = isAuto && isFineTune(file) && islands === 1;
   const isShared = isAuto && optimizer !== undefined && features.assignsWork;
-  const step = isLone || isShared ? usualStep : undefined;
+  const step = isLone || isShared ? PLAIN_AVERAGE : undefined;
   const { upCodec, downCodec, errorFeedback, rate, momentum } = preset;
   const privacy = given.differentialPrivacy;
   const sums = given.sampling === undefined ? rounds : maxRoundsPerIsland(given.sampling, islands, rounds);
@@ -93,7 +86,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
       outer("the strategy's, but at most one per layer and per step of a round", {
         fragments: Math.min(preset.fragments, file.model.layers ?? Infinity, innerSteps),
       }),
-    step !== undefined && outer('the plain mean, with momentum only for Muon on a narrow base', step),
+    step !== undefined && outer("the plain mean of the islands' weights", step),
     isLone &&
       outer('a single island trains as an ordinary loop would', {
         ...step,

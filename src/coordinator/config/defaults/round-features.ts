@@ -3,7 +3,7 @@
 import { CONFLICTS } from '../../../exchange/combinations/conflicts.ts';
 import { FEATURES, type FeatureId } from '../../../exchange/combinations/features.ts';
 import { withSetting } from '../../../exchange/combinations/lookup.ts';
-import { elasticInnerSteps, type OuterRates } from '../../../exchange/outer/elastic.ts';
+import { elasticInnerSteps, PLAIN_AVERAGE } from '../../../exchange/outer/elastic.ts';
 import type { OuterSettings } from '../../../exchange/outer/settings.ts';
 import { codecParts } from '../../../exchange/protocol/codec-names.ts';
 import { isExternal } from '../../../exchange/protocol/run-file/external.ts';
@@ -69,18 +69,13 @@ interface RoundFeatures {
 
 /**
  * @param preset the default `outer` settings of this run
- * @param rule whether a new model follows the default rule, which key keeps it from doing so, and a fine-tune's outer step
+ * @param rule whether a new model follows the default rule, and which key keeps it from doing so
  * @param assignsData whether the data are known, and the run is new
  */
 export function roundFeatures(
   file: RunFile,
   preset: OuterSettings,
-  rule: {
-    readonly isTuned: boolean;
-    readonly isSmall: boolean;
-    readonly obstacle?: Obstacle;
-    readonly usualStep: OuterRates;
-  },
+  rule: { readonly isTuned: boolean; readonly isSmall: boolean; readonly obstacle?: Obstacle },
   assignsData: boolean,
   isResolved: boolean,
 ): RoundFeatures {
@@ -152,7 +147,7 @@ export function roundFeatures(
   const isShortened = elasticInnerSteps(elastic, stop.totalSteps, islands) < elastic.innerSteps;
   const isElasticTune = isFineTune(file) && optimizer !== 'sgd';
   const unsuited = exact ?? rule.obstacle ?? obstacle(coarseCodecIn(file), 'it needs less outer momentum');
-  const step = isElasticTune && (outer.adaptiveRates !== false || islands === 1) && rule.usualStep;
+  const step = isElasticTune && (outer.adaptiveRates !== false || islands === 1) && PLAIN_AVERAGE;
   const ownStep = isElasticTune && ownSetting(file, { ...preset, ...step }, STEP_KEYS);
   const overruled =
     obstacle(ownStep, 'the outer step keeps the values that the file sets') ??

@@ -1,6 +1,7 @@
 import {
   effectiveIslands,
   elasticInnerSteps,
+  fineTuneRates,
   isLone,
   PLAIN_AVERAGE,
   pretrainingRates,
@@ -28,8 +29,12 @@ export function ratesOf(
   const weights = contributions.map(({ weight }) => weight).filter((weight) => weight > 0);
   const present = Math.max(1, weights.length);
   const islands = outer.elastic === true ? effectiveIslands(weights) : present;
-  // The settings of a run for one island are already those of a lone island, and the user may have changed them.
-  if (elasticFineTune !== undefined) return isLone(islands) && expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
+  if (elasticFineTune !== undefined) {
+    // The settings of a run for one island are already those of a lone island, and the user may have changed them.
+    if (isLone(islands)) return expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
+    const isPlain = outer.rate === 1 && outer.momentum === 0;
+    return isPlain ? fineTuneRates(islands, outer.maxInnerRateFactor ?? 1) : undefined;
+  }
   if (outer.gainExponent !== undefined) return newModelRates(settings, outer.gainExponent, islands);
   const plannedRounds = steps / outer.innerSteps;
   const stepsEach = outer.elastic === true && work?.totalSteps !== undefined ? work.totalSteps / present : steps;

@@ -85,7 +85,7 @@ describe('a run file with only model and data', () => {
   it.each([
     [{}, 'muon', 1, 0],
     [{ outer: { handOver: true } }, 'muon', 1, 0],
-    [{ islands: 4 }, 'muon', 1, 0.5],
+    [{ islands: 4 }, 'muon', 1, 0],
     [{ islands: 4, inner: { optimizer: 'adamw' } }, 'adamw', 1, 0],
   ])('follows the islands in each merge with %j', async (more, elasticFineTune, rate, momentum) => {
     const run = await prepare(more);
@@ -159,7 +159,7 @@ describe('stop.epochs', () => {
     expect(job).toMatchObject({ inner: { warmUpSteps: 10 }, outer: { maxInnerRateFactor: 4 } });
     expect(sharedJob(job).outer).not.toHaveProperty('maxInnerRateFactor');
     const chosenWith = async (schedule: string) =>
-      (await prepare({ islands: 2, inner: { optimizer: 'adamw' }, outer: { schedule }, stop: { steps: 50 } })).chosen;
+      (await prepare({ islands: 2, outer: { schedule, maxInnerRateFactor: 8 }, stop: { steps: 50 } })).chosen;
     expect(await chosenWith('measured')).toContain('multiplied by 2 ');
     expect(await chosenWith('fixed')).not.toContain('multiplied');
     const { maxInnerRateFactor: _, ...outer } = job.outer;

@@ -6,9 +6,9 @@ import { type Corpus, otherCorpus, PRETRAINING, runFileOf, shortened, type Trial
 
 const DEFAULT_BATCH_SIZE = 8;
 
-/** Islands take one island's learning rate. They keep the default weight decay, and batch size unless the tuned one is smaller. */
-const forIslands = ({ learningRate, batchSize }: Tuning): Tuning => ({
-  learningRate,
+/** Islands take one island's learning rate and weight decay. They keep the default batch size, unless the tuned one is smaller. */
+const forIslands = ({ batchSize, ...tuned }: Tuning): Tuning => ({
+  ...tuned,
   batchSize: Math.min(batchSize, DEFAULT_BATCH_SIZE),
 });
 

@@ -10,8 +10,8 @@
  */
 const CRITICAL_SHARE = 0.025;
 /**
- * LoRA's efficiency did not grow with the length of a run. This value makes four islands 62.5 % efficient, which is
- * below what `npm run bench scaling` measures on a tiny model. It is too optimistic for a job that is not elastic.
+ * This value makes four islands 62.5 % efficient with LoRA. On a tiny model, `npm run bench scaling` measures more in a
+ * short run, and less in a longer one. It is too optimistic for a job that is not elastic.
  */
 export const LORA_CRITICAL_ISLANDS = 4;
 /**

@@ -54,7 +54,7 @@ export const ALLOWED_IMPORTS = {
   'ml/engine-choice': SUPPORT,
   'coordinator/run-folder': SUPPORT,
   'host/listener': [...BASE, 'exchange/net', 'coordinator/run-folder'],
-  migrations: [...BASE, 'coordinator', 'coordinator/run-folder'],
+  migrations: [...BASE, 'exchange/outer', 'coordinator', 'coordinator/run-folder'],
   'exchange/relay': [...SUPPORT, 'host/listener'],
   'data/preparation': RUN_PARTS,
   'coordinator/run': RUN,

@@ -105,8 +105,9 @@ async function join(
 const source = async (run: string) => (await host.find(run))!;
 
 async function weightsOf(run: string): Promise<Float32Array> {
-  await expect.poll(async () => (await source(run)).now().state, WAITING).toBe('finished');
-  await expect.poll(() => readFileSync(path.join(runs, run, 'summary.json')), WAITING).toBeDefined();
+  // A pause writes a model and a summary too.
+  const statusOf = () => JSON.parse(readFileSync(path.join(runs, run, 'summary.json'), 'utf8')).status;
+  await expect.poll(statusOf, WAITING).toBe('finished');
   const file = readFileSync(path.join(runs, run, 'model.safetensors'));
   return new Float32Array(Uint8Array.from(file.subarray(8 + Number(file.readBigUInt64LE(0)))).buffer);
 }

@@ -86,9 +86,10 @@ describe.each([
   // A rollback does not reset an own loop's optimizer, and Adam would remember the spike to the end of this short run.
   const others = ['ada', 'ben', 'cyd'].map((name) => sound(name, file.isOwnLoop ? { optimizer: 'sgd' } : {}));
 
-  it('an island that fails alone while the others pass is suspended', async () => {
+  it('a ruinous island is outweighed if the host assigns the data, and suspended otherwise', async () => {
     const outcome = await run(file, [...others, faulty(RUINOUS, LATER)]);
-    expect(outcome.suspended).toEqual(['faulty']);
+    const expected = file === PUBLIC ? [[], false] : [['faulty'], true];
+    expect([outcome.suspended, outcome.state.rollbacks !== undefined]).toEqual(expected);
     await expectAsGoodAs(outcome, file, others);
   });
 
@@ -205,8 +206,14 @@ describe('a federation with a site whose labels are all wrong', () => {
   });
 });
 
-it('reports harm from the first merge on, for which no better model exists', async () => {
-  const { warning, earlierModel } = await run(FEDERATION, [sound('ada'), faulty({ upload: -3, evaluates: false })]);
+it('suspends a site that ruins the model from the first merge on, although it does not validate', async () => {
+  const outcome = await run(FEDERATION, [sound('ada'), faulty({ upload: -3, evaluates: false })]);
+  expect(outcome.suspended).toEqual(['faulty']);
+  await expectAsGoodAs(outcome, FEDERATION, [sound('ada')]);
+});
+
+it('reports lesser harm from the first merge on, for which no better model exists', async () => {
+  const { warning, earlierModel } = await run(FEDERATION, [sound('ada'), faulty({ upload: -1.2, evaluates: false })]);
   expect([warning, earlierModel]).toEqual([
     expect.stringMatching(/at ada .*No better model.*heliotrope invite/),
     undefined,

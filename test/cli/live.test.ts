@@ -54,7 +54,8 @@ describe('the live display of a run with many islands', () => {
     for (const record of recordsOf(1_000)) display.take(record);
     written = '';
     display.take({ kind: 'merge', fragment: 0, version: 1, runStep: 10, contributions: [], missing: [], atS: 3 });
-    const lines = written.trimEnd().split('\n');
+    const [headline, ...lines] = written.trimEnd().split('\n');
+    expect(headline).toContain('step 10 of 100');
     expect(lines).toHaveLength(65);
     expect(lines[0]).toContain('examples/s');
     expect(written).not.toContain('tokens');

@@ -189,8 +189,9 @@ export class ProgressDisplay {
     // At the last step, each fragment is merged in turn, and only the last of them completes the progress.
     const awaitsFragments = this.#isBrief && record.runStep >= totalSteps && progressFraction(this.#progress) !== 1;
     if (!awaitsFragments) this.#printedStep = record.runStep;
-    if (this.#isBrief) this.say(this.#headline(false));
-    else for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
+    // Without validations, as under differential privacy, no other line has the step.
+    if (this.#isBrief || this.#view.validation.length === 0) this.say(this.#headline(false));
+    if (!this.#isBrief) for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
   }
 
   /**

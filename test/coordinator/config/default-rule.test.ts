@@ -1,7 +1,12 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
 import * as fc from 'fast-check';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { checkOuter } from '../../../src/coordinator/config/checks/outer-checks.ts';
-import { parseRunFile, resolveJob, writeRunFile } from '../../../src/coordinator/config/run-file.ts';
+import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../../src/coordinator/config/run-file.ts';
+import { openRun } from '../../../src/coordinator/run/lifecycle/open-run.ts';
+import { outerRatesOf } from '../../../src/exchange/outer/strategies.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 const jobOf = (file: object) => read(JSON.stringify({ data: 'a', ...file }));
@@ -192,5 +197,37 @@ describe('a run file without outer settings', () => {
       }),
       { numRuns: 50 },
     );
+  });
+});
+
+describe('η and μ', () => {
+  const [ISLANDS, ROUNDS] = [
+    [1, 2, 3, 4, 8, 16, 10_000],
+    [1e9, 40, 20, 8],
+  ];
+  const rises = (values: readonly number[]) => expect(values).toEqual(values.toSorted((a, b) => a - b));
+
+  it('both rise with the number of islands', () => {
+    for (const rounds of [...ROUNDS, 2, 0.5])
+      for (const key of ['rate', 'momentum'] as const)
+        rises(ISLANDS.map((islands) => outerRatesOf(islands, rounds)[key]));
+  });
+
+  it('η rises with H, and μ falls', () => {
+    for (const islands of ISLANDS) {
+      rises(ROUNDS.map((rounds) => outerRatesOf(islands, rounds).rate));
+      rises(ROUNDS.map((rounds) => -outerRatesOf(islands, rounds).momentum));
+    }
+    expect(jobOf({ outer: { innerSteps: 50, upCodec: 'int4' } }).outer).toMatchObject({ rate: 1, momentum: 0.5 });
+  });
+
+  it('follow --islands rather than the run file', async () => {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-rule-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = path.join(folder, 'run.yaml');
+    writeFileSync(file, 'model: { architecture: external }\ninner: { optimizer: muon }\nislands: 16');
+    const opened = await openRun({ kind: 'file', file, runs: path.join(folder, 'runs') }, 1);
+    opened.unlock();
+    expect(readRunFile(path.join(opened.folder, 'run.yaml')).job.outer).toMatchObject({ rate: 0.6, momentum: 0.5 });
   });
 });

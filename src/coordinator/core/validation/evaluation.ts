@@ -51,10 +51,8 @@ import { combineSources, recheckSources } from './source-losses.ts';
  * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
  * results still count. `evaluation-answers.ts` cross-checks the results, and `evaluation-timeouts.ts` tells slow
  * islands from stuck ones.
- *
- * @param _isExtra deprecated, and ignored
  */
-export function beginEvaluation(tx: Transition, label: Evaluation['label'], _isExtra = false): void {
+export function beginEvaluation(tx: Transition, label: Evaluation['label']): void {
   const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
